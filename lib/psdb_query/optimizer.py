@@ -25,7 +25,7 @@ from bson.int64 import Int64
 from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
-from psdb_base.documents.paths import PathSet, array_index, overlaps
+from psdb_base.documents.paths import PathSet, overlaps
 from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
@@ -45,7 +45,7 @@ from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.joins.union_with import UnionWithStage
-from psdb_query.stages.model import ModifiedPaths, Stage, StageContext
+from psdb_query.stages.model import InputPaths, Stage, StageContext
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.series.set_window_fields import SetWindowFieldsStage
 from psdb_query.stages.sort import SortStage
@@ -146,7 +146,7 @@ def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> 
     """Move the conjuncts that `first` does not affect ahead of it."""
     if not _allows_pushdown(first):
         return None
-    inputs, filters = _InputPaths(first.modified()), _compiled_conjuncts(match, context)
+    inputs, filters = InputPaths(first.modified()), _compiled_conjuncts(match, context)
     rewritten = [_rewrite_for_input(first, inputs, each, context) for each in paced(filters, 50)]
     # As in MongoDB, a whole `$match` passes `$unwind`, and can fail on the documents that it drops.
     # MongoDB moves nothing past a new root, so an earlier `$unwind` protects what follows that.
@@ -169,7 +169,7 @@ def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> 
 
 
 def _split_expression(
-    stage: Stage, inputs: _InputPaths, whole: Filter, context: StageContext
+    stage: Stage, inputs: InputPaths, whole: Filter, context: StageContext
 ) -> tuple[list[Document], Document]:
     """Return the conjuncts of an `$expr` that can precede a stage, and a filter of the others."""
     moved: list[Document] = []
@@ -204,7 +204,7 @@ def _allows_pushdown(stage: Stage) -> bool:
 
 
 def _rewrite_for_input(
-    stage: Stage, inputs: _InputPaths, filter_: Filter, context: StageContext
+    stage: Stage, inputs: InputPaths, filter_: Filter, context: StageContext
 ) -> Document | None:
     """Rewrite a conjunct for evaluation before the stage, or return None if it depends on it."""
     nodes = list(walk(filter_.tree))
@@ -226,40 +226,6 @@ def _rewrite_for_input(
         if old != path:
             renames[path] = old
     return _renamed(filter_.spec, renames, context) if renames else filter_.spec
-
-
-class _InputPaths:
-    """Maps the output paths of a stage to its input paths."""
-
-    def __init__(self, modified: ModifiedPaths) -> None:
-        self._renames = modified.renames
-        self._renamed = PathSet(modified.renames)
-        self._changed = PathSet(modified.paths)
-        self._kept = PathSet(modified.kept) if modified.everything else None
-
-    def source_of(self, path: str) -> str | None:
-        """Return the input path that holds the same value as an output path, or None."""
-        new = self._renamed.containing(path)
-        if new is not None:
-            return self._renames[new] + path[len(new) :]
-        source = _before_array_index(path)
-        if self._kept is not None and self._kept.containing(source) is None:
-            return None
-        return path if self._changed.overlapping(source) is None else None
-
-
-def _before_array_index(path: str) -> str:
-    """Return the prefix of a filter path that precedes its first possible array index.
-
-    A filter reads `items.0.sku` as a field of the first element, which a stage addresses as
-    `items.sku`; to a stage, `0` is only a field name. The two kinds of path cannot be compared
-    beyond that component, so the filter is taken to depend on all of `items`.
-    """
-    parts = path.split(".")
-    for at in range(1, len(parts)):
-        if array_index(parts[at]) is not None:
-            return ".".join(parts[:at])
-    return path
 
 
 def _is_movable(filter_: Filter) -> bool:
@@ -408,7 +374,7 @@ def _earlier_forms(
         if isinstance(stage := stages[at], FilterStage):
             continue
         if not isinstance(stage, UnionWithStage):
-            spec = _rewrite_for_input(stage, _InputPaths(stage.modified()), condition, context)
+            spec = _rewrite_for_input(stage, InputPaths(stage.modified()), condition, context)
             if spec is None or not _allows_pushdown(stage):
                 break
             if spec is not condition.spec:
@@ -450,7 +416,7 @@ def _limit_in_sort(
 def _push_top_k_down(first: Stage, sort: SortStage, _context: StageContext) -> list[Stage] | None:
     if sort.limit is None or sort.sorter.needs_meta or not _only_adds_fields(first):
         return None
-    inputs = _InputPaths(first.modified())
+    inputs = InputPaths(first.modified())
     is_independent = all(inputs.source_of(path) == path for path in sort.sorter.spec)
     return [sort, first] if is_independent else None
 
@@ -555,7 +521,7 @@ def _order_of_input(
         return None
     paths = written = list(sort.sorter.spec)
     for stage in reversed(stages):
-        paths = list(filter(None, map(_InputPaths(stage.modified()).source_of, paths)))
+        paths = list(filter(None, map(InputPaths(stage.modified()).source_of, paths)))
     if paths == written:
         return sort.sorter
     if len(set(paths)) < len(written):

@@ -26,6 +26,13 @@ VIEWS = {
     "scanning": [{"$lookup": {"from": "e", "localField": "k", "foreignField": "no", "as": "c"}}],
     "joining": [{"$lookup": {"from": "e", "pipeline": [RARE], "as": "all"}}],
 }
+ORDER_VIEWS = {
+    "converted": [{"$set": {"t": {"$toString": "$t"}}}],
+    "removed": [{"$unset": "t"}],
+    "renamed": [{"$project": {"k": 1, "time": "$t"}}],
+    "rerooted": [{"$replaceWith": {"_id": "$_id", "k": "$k", "t": "$t"}}],
+    "tied": [{"$sort": {"m": 1}}],
+}
 SAME_K, ABOVE = {"$eq": ["$k", "$$k"]}, {"$gt": ["$u", "$$i"]}
 
 
@@ -42,6 +49,9 @@ def read(request):
         {"insert": "wide", "documents": [each | {"s": "x" * 20_000} for each in EVENTS[:1000]]},
         {"insert": "c", "documents": [{"_id": n, "k": n % 19} for n in range(LOCAL)]},
         *({"create": name, "viewOn": "e", "pipeline": each} for name, each in VIEWS.items()),
+        {"createIndexes": "o", "indexes": [{"key": {"k": 1, "t": -1}, "name": "k"}]},
+        {"insert": "o", "documents": TIMED[:600]},
+        *({"create": name, "viewOn": "o", "pipeline": each} for name, each in ORDER_VIEWS.items()),
     ]
     with simulated(sharded=request.param) as (deployment, _):
         send = scripts.sender(deployment)
@@ -385,3 +395,22 @@ def test_the_filtered_pages_of_a_projection_have_each_document_once(read):
 def test_one_condition_of_an_element_selects_an_index(read, other):
     found, cost = read("timed", {"$match": {"a": {"$elemMatch": {"$lt": 2, **other}}}})
     assert ([each["t"] for each in found], cost["documents"]) == ([0, 1], 2)
+
+
+@on_a_member
+@pytest.mark.parametrize("view", ORDER_VIEWS)
+def test_a_join_of_a_view_keeps_the_order_of_its_index(read, view):
+    stage = join(view, where({"$ne": ["$$i", -1]}), localField="k", foreignField="k")
+    found, cost = read("c", stage, {"$set": {"j": "$j._id"}})
+    assert [each["j"] for each in found] == [[*range(n % 19, 600, 20)][::-1] for n in range(LOCAL)]
+    assert bool(cost["uses", "fullRead"]) == (view in ("renamed", "rerooted", "tied"))
+
+
+@on_a_member
+def test_cached_keys_do_not_count_toward_a_full_read(read):
+    page = {"$sort": {"_id": -1}}, {"$limit": 2}
+    by_fields = join("short", *page, localField="k", foreignField="k")
+    for stage in (by_fields, join("short", where(SAME_K), *page)):
+        found, cost = read("timed", {"$match": {"k": {"$lt": 3}}}, stage)
+        assert joined_ids(found) == [[COUNT - 40 + e["k"], COUNT - 20 + e["k"]] for e in found]
+        assert not cost["uses", "fullRead"]

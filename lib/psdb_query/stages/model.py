@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from psdb_base.documents.paths import PathSet, array_index
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS, SpillSizes
@@ -153,6 +154,40 @@ class ModifiedPaths(Struct, frozen=True):
     paths: frozenset[str] = NOTHING
     kept: frozenset[str] = NOTHING
     renames: Mapping[str, str] = field(default_factory=dict)
+
+
+class InputPaths:
+    """Maps the output paths of a stage to its input paths."""
+
+    def __init__(self, modified: ModifiedPaths) -> None:
+        self._renames = modified.renames
+        self._renamed = PathSet(modified.renames)
+        self._changed = PathSet(modified.paths)
+        self._kept = PathSet(modified.kept) if modified.everything else None
+
+    def source_of(self, path: str) -> str | None:
+        """Return the input path that holds the same value as an output path, or None."""
+        new = self._renamed.containing(path)
+        if new is not None:
+            return self._renames[new] + path[len(new) :]
+        source = _before_array_index(path)
+        if self._kept is not None and self._kept.containing(source) is None:
+            return None
+        return path if self._changed.overlapping(source) is None else None
+
+
+def _before_array_index(path: str) -> str:
+    """Return the prefix of a filter path that precedes its first possible array index.
+
+    A filter reads `items.0.sku` as a field of the first element, which a stage addresses as
+    `items.sku`; to a stage, `0` is only a field name. The two kinds of path cannot be compared
+    beyond that component, so the filter is taken to depend on all of `items`.
+    """
+    parts = path.split(".")
+    for at in range(1, len(parts)):
+        if array_index(parts[at]) is not None:
+            return ".".join(parts[:at])
+    return path
 
 
 def modified_by_setting(*paths: str | None) -> ModifiedPaths:

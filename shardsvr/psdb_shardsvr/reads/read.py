@@ -10,13 +10,12 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced, pausable
-from psdb_query.accumulators.table import UNORDERED
 from psdb_query.context import DEFAULT_CONTEXT, CompileContext, Env
 from psdb_query.filters import Filter
 from psdb_query.numeric import fits_long
 from psdb_query.projection import Projection, compile_projection
 from psdb_query.sorting import Sorter
-from psdb_query.stages.grouping.group import GroupStage
+from psdb_query.stages.grouping.group import ignores_order
 from psdb_query.stages.model import Stage
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.sort import SortStage
@@ -75,7 +74,7 @@ class Read(Struct):
             return self.is_unordered
         if self.sort is not None or self.is_sliced:
             return self.has_total_order
-        return _ignores_order(self.stages)
+        return ignores_order(self.stages)
 
     @property
     @pausable
@@ -85,16 +84,6 @@ class Read(Struct):
             return None
         is_short = sum(map(len, self.needed)) <= _CACHED_CHARACTERS_MAX
         return _cached_inclusion(self.needed) if is_short else _inclusion(self.needed)
-
-
-def _ignores_order(stages: tuple[Stage, ...]) -> bool:
-    """Return whether stages treat each document by itself, up to an unordered `$group`."""
-    for stage in stages:
-        if isinstance(stage, GroupStage):
-            return all(each.name in UNORDERED for each in stage.accumulators.values())
-        if not stage.one_to_one and stage.name not in ("$lookup", "$match", "$unwind"):
-            return False
-    return False
 
 
 @pausable

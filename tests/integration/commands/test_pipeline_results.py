@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Any
 
 import pytest
@@ -131,6 +132,23 @@ def test_a_sort_does_not_hold_a_removed_field(db, joins, removal):
         assert [row["t"] for row in found] == list(range(29, 9, -1))
     finally:
         command("setParameter", **{name: before})
+
+
+def test_a_join_by_an_array_finds_measurements_that_share_an_id(db):
+    db.create_collection("m", timeseries={"timeField": "t", "metaField": "s"})
+    sources = ["a", "a", ["a", "b"], "b"]
+    db.m.insert_many({"_id": 1, "t": datetime(2024, 1, 1), "s": each} for each in sources)
+    db.c.insert_one({"s": ["a", "b", "a"]})
+    join = {"from": "m", "localField": "s", "foreignField": "s", "as": "j"}
+    assert [each["s"] for each in db.c.aggregate([{"$lookup": join}]).next()["j"]] == sources
+
+
+def test_a_score_survives_a_correlated_match(db):
+    db.c.insert_many([{"a": 1}, {"a": 2}])
+    stages = [{"$score": {"score": "$a"}}, {"$match": {"$expr": {"$eq": ["$a", "$$a"]}}}]
+    stages.append({"$project": {"_id": 0, "s": {"$meta": "score"}}})
+    join = {"from": "c", "let": {"a": "$a"}, "pipeline": stages, "as": "j"}
+    assert [row["j"] for row in db.c.aggregate([{"$lookup": join}])] == [[{"s": 1}], [{"s": 2}]]
 
 
 SCORES = {"x": [{"$score": {"score": "$a"}}], "y": [{"$score": {"score": "$b"}}]}

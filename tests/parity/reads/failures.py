@@ -165,7 +165,8 @@ class FailingScenario:
         rng = random.Random(f"failures {seed}")
         commands = [{"insert": "c", "documents": [_document(rng, n) for n in range(24)]}]
         for name in rng.sample(["k", *HAZARDS], rng.choice([0, 2])):
-            commands.append({"createIndexes": "c", "indexes": [{"key": {name: 1}, "name": name}]})
+            index = {"key": {name: 1}, "name": name}
+            commands.append({"createIndexes": "c", "indexes": [index]})
         self.cases = [self._case(rng, f"v{number}") for number in range(CASES)]
         commands += [command for case in self.cases for command in case]
         self.sharded = seed % 4 == 3

@@ -29,7 +29,7 @@ from psdb_query.accumulators.core import (
     values_of,
 )
 from psdb_query.accumulators.keys import keys_of, numbered
-from psdb_query.accumulators.table import VECTORIZED
+from psdb_query.accumulators.table import UNORDERED, VECTORIZED
 from psdb_query.context import SCRIPT, SLOT_BASED, CompileContext, Env
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.sizes import sizes_of
@@ -449,6 +449,16 @@ class GroupTable:
         ids = map(self.ids.__getitem__, slots)
         rows = paced(list(zip(ids, *results, strict=True)), len(names))
         return [dict(zip(names, values, strict=True)) for values in rows]
+
+
+def ignores_order(stages: tuple[Stage, ...]) -> bool:
+    """Return whether stages treat each document by itself, up to an unordered `$group`."""
+    for stage in stages:
+        if isinstance(stage, GroupStage):
+            return all(each.name in UNORDERED for each in stage.accumulators.values())
+        if not stage.one_to_one and stage.name not in ("$lookup", "$match", "$unwind"):
+            return False
+    return False
 
 
 def make_group(spec: Document, context: StageContext) -> GroupStage:

@@ -79,12 +79,12 @@ class FullRead:
 
     @property
     def mean(self) -> float:
-        """The work that the queries have needed for a local document."""
+        """The work that the queries have needed for a key that was not cached."""
         return self._spent / max(self._served, 1)
 
     @contextmanager
     def counting(self, served: int = 1) -> Iterator[None]:
-        """Count the queries that a block makes for some local documents."""
+        """Count the queries that a block makes for some keys that were not cached."""
         before = self._foreign.examined
         yield
         self._spent += self._foreign.examined - before
@@ -104,7 +104,7 @@ class FullRead:
         return work <= self.mean + self._query_work
 
     async def is_due(self, waiting: int) -> bool:
-        """Return whether to call `attempt`. The expected work of `waiting` documents counts too."""
+        """Return whether to call `attempt`. The expected work of `waiting` new keys counts too."""
         # The read is a query itself, and so is a router's request for the size.
         self._expected = self._spent + waiting * self.mean - 2 * self._query_work
         self._waiting = waiting
@@ -177,6 +177,9 @@ class FullRead:
             return found
         return None
 
+    def give_up(self) -> None:
+        self._is_open = False
+
     @contextmanager
     def _optional(self) -> Iterator[None]:
         """Give the full read up if a block fails."""
@@ -185,7 +188,7 @@ class FullRead:
         except MongoError as error:
             if is_interruption(error):
                 raise
-            self._is_open = False
+            self.give_up()
 
 
 def _can_fail(stage: Stage) -> bool:

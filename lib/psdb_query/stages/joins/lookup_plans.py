@@ -47,6 +47,7 @@ from psdb_query.dependencies import Dependencies
 from psdb_query.expressions.core import Expr
 from psdb_query.filters.conditions import Comparison, Condition, Junction, required_conditions
 from psdb_query.sizes import sizes_of
+from psdb_query.stages.grouping.group import ignores_order
 from psdb_query.stages.joins.cached_input import CachedInput, EqualityKey, equalities, run_over
 from psdb_query.stages.joins.full_read import (
     COLUMN_SPEEDUP,
@@ -61,6 +62,7 @@ from psdb_query.stages.joins.hash_join import (
     single_values,
 )
 from psdb_query.stages.joins.lookahead import Lookahead
+from psdb_query.stages.joins.match_order import MatchOrder, order_of_queries
 from psdb_query.stages.joins.subqueries import (
     KEEPING_ORDER,
     equals_any,
@@ -128,7 +130,7 @@ class Join:
         self._repeats_values = False
         self._prefix: list[Document] = []
         """The leading stages of the sub-pipeline that a full read applies."""
-        self._order: Document = {}
+        self._order = MatchOrder({})
         """The order of the index whose queries a full read replaces."""
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
@@ -150,7 +152,7 @@ class Join:
         """Return the stage, if any, that keeps only the join path and the input of a pipeline."""
         if reader.paths is None:
             return []
-        needed = reader.paths.union(self._order, [self._path] if self._path else [])
+        needed = reader.paths.union(self._order.sort, [self._path] if self._path else [])
         roots = paced_sorted(list({path.partition(".")[0] for path in paced(needed)}))
         if not roots or any(root[:1] in ("", "$") for root in roots):
             return []  # a projection cannot name them
@@ -228,12 +230,28 @@ class Join:
         self, reader: Pipeline, path: str, *, is_equality: bool, useful: float = inf
     ) -> Batch | None:
         """Try to read the input of a pipeline, in the order of the queries on an indexed path."""
-        if path and all(map(KEEPING_ORDER.issuperset, self._prefix)):
-            self._order = await self.foreign.index_order(path)
+        if path and not ignores_order(reader.stages):
+            whole = await self.foreign.view() or self._full_scan
+            if self._prefix:
+                whole = compile_slice(self._stage, [*whole.spec, *self._prefix])
+            kept = await order_of_queries(self.foreign, path, whole, is_equality=is_equality)
+            if kept is None:
+                self._full_read.give_up()
+                return None
+            self._order = kept
         read = partial(self._read_all, self._prefix, reader)
-        # The matches of one value are ordered only by the later fields of the index.
-        fields = list(self._order.items())[is_equality:]
-        return await self._full_read.attempt(read, useful, dict(fields))
+        return await self._full_read.attempt(read, useful, self._order.sort)
+
+    def _waiting_queries(self, envs: list[Env], values: list[list[Any]]) -> list[int]:
+        """Return the number of subqueries that remain at each document, or 0 if it needs none."""
+        is_cached = "subqueryCache" not in self._context.disabled
+        first: dict[bytes | int, int] = {}
+        for at, env in enumerate(paced(envs, 4)):
+            key = self._key_of(env, values[at]) if is_cached else b""
+            if key not in self._results:
+                first.setdefault(key or at, at)
+        waiting = {at: len(first) - done for done, at in enumerate(first.values())}
+        return [waiting.get(at, 0) for at in range(len(envs))]
 
     def _read_all(self, leading: list[Document], reader: Pipeline) -> AsyncIterator[Batch]:
         """Read the output of some stages, with only the fields that a pipeline needs."""
@@ -319,12 +337,23 @@ class EqualityJoin(Join):
         self._cache_bytes = 0
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:  # noqa: ARG002
-        await self._consider_full_read(len(batch))
-        with self._full_read.counting(len(batch)):
+        with self._full_read.counting(await self._prepare_lookups(batch)):
             return await self._matches_in(batch)
 
+    async def _prepare_lookups(self, batch: Batch) -> int:
+        """Consider a full read, and return the number of keys that a batch has to look up."""
+        if self._mode != "index" or not self._repeats_work:
+            return len(batch)
+        values = [value for doc in batch for value in paced(local_values(doc, self._parts))]
+        waiting = len(
+            {key_of(each, self._collation) for each in paced(values)}.difference(self._cache)
+        )
+        await self._consider_full_read(waiting)
+        return waiting
+
     async def _consider_full_read(self, waiting: int) -> None:
-        if self._mode == "index" and self._repeats_work and await self._full_read.is_due(waiting):
+        may_gain = waiting and self._mode == "index" and self._repeats_work
+        if may_gain and await self._full_read.is_due(waiting):
             found = await self._attempt_full_read(self._pipeline, self._path, is_equality=True)
             if found is not None:
                 self._table = await self._new_table().load(rechunk(found), self._run, None, inf)
@@ -364,10 +393,9 @@ class EqualityJoin(Join):
 
     def _find(self, table: HashTable, values: list[Any], keys: list[Any]) -> Batch:
         """Return the matches of one document, by value if the table replaces an index."""
-        if len(keys) == 1 or not self._order:
+        if len(keys) == 1 or not self._order.direction:
             return table.find(keys)
-        found = self._by_value(values, keys, table.find_one)
-        return list({id(doc): doc for doc in paced(found)}.values())
+        return self._by_value(values, keys, table.find_one, self._order.direction)
 
     async def _fetch(self, pairs: Iterable[tuple[Any, Any]]) -> bool:
         """Cache the matches for each key and its value. Return False if there is no index."""
@@ -387,9 +415,7 @@ class EqualityJoin(Join):
             self._full_read.count_lookup(found)
             self._cache_bytes += sizes_of(found)
             fetched: dict[Any, Batch] = {key: [] for key in keys}
-            for at, key in keys_by_position(
-                found, paths.split(self._path), self._collation, self._undefined_is_null
-            ):
+            for at, key in self._keys_of(found):
                 if key in fetched:
                     fetched[key].append(found[at])
             self._cache |= fetched
@@ -412,14 +438,32 @@ class EqualityJoin(Join):
         """Return the cached matches of one document's values, in ascending order of value."""
         if len(keys) == 1:
             return list(self._cache[keys[0]])
-        return _deduplicate(self._by_value(values, keys, self._cache.__getitem__))
+        return self._by_value(values, keys, self._cache.__getitem__)
 
-    def _by_value(self, values: list[Any], keys: list[Any], find: Callable[[Any], Batch]) -> Batch:
+    def _by_value(
+        self, values: list[Any], keys: list[Any], find: Callable[[Any], Batch], direction: int = 1
+    ) -> Batch:
+        """Return each match once, under the first of its values.
+
+        `_id` does not identify a match: it can repeat in a time series, or on different shards.
+        """
         ranks = [order.key(value, self._collation) for value in paced(values, 2)]
         found: Batch = []
-        for at in paced(paced_sorted(range(len(keys)), ranks.__getitem__)):
-            found += find(keys[at])
-        return found
+        ends: dict[Any, int] = {}
+        for at in paced(paced_sorted(range(len(keys)), ranks.__getitem__)[::direction]):
+            if keys[at] not in ends:
+                found += find(keys[at])
+                ends[keys[at]] = len(found)
+        ids = {key_of(doc.get("_id")) for doc in paced(found)}
+        if len(ids) == len(found):
+            return found
+        repeated = {at for at, key in self._keys_of(found) if ends.get(key, inf) <= at}
+        return [doc for at, doc in enumerate(paced(found)) if at not in repeated]
+
+    def _keys_of(self, found: Batch) -> Iterable[tuple[int, Any]]:
+        """Return the position and the key of each join value in some foreign documents."""
+        parts = paths.split(self._path)
+        return keys_by_position(found, parts, self._collation, self._undefined_is_null)
 
     async def _filter(self) -> list[Document]:
         """Return a stage that selects the matches of all remaining documents, if those are few."""
@@ -446,18 +490,6 @@ class EqualityJoin(Join):
         return await self._new_table().load(source, self._run, keys, bytes_max)
 
 
-def _deduplicate(documents: Batch) -> Batch:
-    """Drop repeated `_id`s, which occur when a document matches several values."""
-    seen: dict[Any, None] = {}
-    result = []
-    for doc in paced(documents):
-        key = key_of(doc["_id"]) if "_id" in doc else id(doc)
-        if key not in seen:
-            seen[key] = None
-            result.append(doc)
-    return result
-
-
 class EqualityPipelineJoin(EqualityJoin):
     """An equality join that runs the sub-pipeline over the matches of each local document."""
 
@@ -471,19 +503,16 @@ class EqualityPipelineJoin(EqualityJoin):
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         values = [local_values(doc, self._parts) for doc in batch]
-        await self._consider_full_read(len(batch))
         if self._table is None:
             self._has_planned = await has_many_matches(
                 self.foreign, self._pipeline, self._path, values
             )
-        bound = map(self._stage.bind, batch, envs)
+        bound = list(map(self._stage.bind, batch, envs))
         if self._has_planned:
-            results = [
-                await self._planned(env, values[at], len(batch) - at)
-                for at, env in enumerate(bound)
-            ]
+            rows = zip(bound, values, self._waiting_queries(bound, values), strict=True)
+            results = [await self._planned(*each) for each in rows]
         else:
-            with self._full_read.counting(len(batch)):
+            with self._full_read.counting(await self._prepare_lookups(batch)):
                 found = await self._matches_of(values)
             results = [await self._over(*each) for each in zip(bound, values, found, strict=True)]
         self.builds_results = self.block_documents == 1
@@ -501,7 +530,7 @@ class EqualityPipelineJoin(EqualityJoin):
             found = self._find(self._table, values, keys)
             if self._full_read.is_cheaper(len(found)):
                 return await self._over(env, values, found)
-        with self._full_read.counting():
+        with self._full_read.counting(bool(waiting)):
             return await self._subquery(env, self._path, values)
 
 
@@ -561,14 +590,14 @@ class CorrelatedJoin(Join):
         self._range_path = ""
         self._cache: CachedInput | None = None
         # Cached documents have neither an index nor metadata.
+        needs_index, later = self._pipeline.needs_index, self._pipeline.stage_dependencies[at:]
+        may_set_metadata = needs_index or not all(map(KEEPING_ORDER.issuperset, self._prefix))
         self._may_cache = "prefixCache" not in self._context.disabled and not (
-            self._pipeline.needs_index and (not at or self._pipeline.dependencies.metadata)
+            (needs_index and not at) or (may_set_metadata and any(each.metadata for each in later))
         )
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         bound = [self._stage.bind(doc, env) for doc, env in zip(batch, envs, strict=True)]
-        if self._has_index:
-            await self._consider_full_read(len(bound))
         while self._index_keys and self._cache is None:
             if (found := await self._by_index(self._index_keys[0], bound)) is not None:
                 return found
@@ -610,11 +639,18 @@ class CorrelatedJoin(Join):
             await collect(source.run(count, self._run))
 
     async def _join_each(self, envs: list[Env]) -> list[Batch]:
-        return [await self._join(env, len(envs) - at) for at, env in enumerate(envs)]
+        waiting = [1] * len(envs)
+        if self._has_index and self._cache is None:
+            waiting = self._waiting_queries(envs, list(map(self._index_values, paced(envs))))
+        return [await self._join(*each) for each in zip(envs, waiting, strict=True)]
+
+    def _index_values(self, env: Env) -> list[Any]:
+        """Return the value by which a document's subquery reads an index, if there is one."""
+        return self._index_keys[0].index_values([env]) or [] if self._index_keys else []
 
     async def _join(self, env: Env, waiting: int) -> Batch:
         """Join one document by a subquery, or from the cache if that is cheaper."""
-        if self._has_index:
+        if self._has_index and waiting:
             await self._consider_full_read(waiting)
         if (cache := self._cache) is not None:
             candidates = cache.candidates(env)
@@ -622,10 +658,9 @@ class CorrelatedJoin(Join):
                 return await self._over(cache, candidates, env)
         if not self._has_index:
             return await self._subquery(env, "", [])
-        with self._full_read.counting():
-            for key in self._index_keys[:1]:
-                if values := key.index_values([env]):
-                    return await self._subquery(env, key.path, values)
+        with self._full_read.counting(bool(waiting)):
+            if values := self._index_values(env):
+                return await self._subquery(env, self._index_keys[0].path, values)
             return await self._remembered(env, [], partial(self._unkeyed_query, env))
 
     async def _over(
@@ -685,7 +720,10 @@ class CorrelatedJoin(Join):
         if await has_many_matches(foreign, pipeline, key.path, [[value] for value in values]):
             return await self._join_each(envs)
         distinct = [*{key_of(value, key.collation): value for value in values}.values()]
-        with self._full_read.counting(len(envs)):
+        await self._consider_full_read(len(distinct))
+        if self._cache is not None:
+            return await self._join_each(envs)
+        with self._full_read.counting(len(distinct)):
             found = await foreign.lookup(key.path, distinct, self._context, self._run)
         if found is None:
             return None

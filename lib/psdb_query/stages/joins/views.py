@@ -16,7 +16,7 @@ from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_query.context import Collation, CompileContext
 from psdb_query.filters import tree
 from psdb_query.filters.filter import conjuncts
-from psdb_query.stages.joins.subqueries import KEEPING_ORDER, restricted
+from psdb_query.stages.joins.subqueries import restricted
 from psdb_query.stages.model import Run, StageContext, collect
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource
@@ -94,11 +94,7 @@ class ExpandedView:
         return stored is not None and await self.stored.is_indexed(stored, values, collation)
 
     async def index_order(self, path: str, /) -> Document:
-        keeps_order = all(stage.name in KEEPING_ORDER for stage in self._view.stages)
-        if not keeps_order or (stored := await self._indexed_path(path, [])) is None:
-            return {}
-        order = await self.stored.index_order(stored)
-        return {path if name == stored else name: way for name, way in order.items()}
+        return await self._source.index_order(path)
 
     async def index_entries(
         self, path: str, values: list[Any], collation: Collation | None, /

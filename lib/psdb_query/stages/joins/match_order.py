@@ -1,0 +1,84 @@
+"""The order of a join's matches, which must not change when a full read replaces its queries.
+
+A query returns its matches in the order of its index, and programs rely on that: with the index
+`{user: 1, at: -1}`, the `$first` match is the newest. A full read restores that order by sorting
+its result. That is impossible if a stage has removed or changed a field of the index, or if the
+read itself follows another index. The join then continues with queries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from psdb_base.documents.values import Document
+from psdb_query.filters import tree
+from psdb_query.filters.filter import conjuncts
+from psdb_query.stages.grouping.group import ignores_order
+from psdb_query.stages.joins.views import ExpandedView
+from psdb_query.stages.model import InputPaths, Stage
+from psdb_query.stages.pipeline import Pipeline
+from psdb_query.stages.ports import ForeignSource
+from psdb_query.stages.sort import SortStage
+
+
+class MatchOrder(NamedTuple):
+    """How to arrange the result of a full read.
+
+    Attributes:
+        sort: The specification of its sort, or nothing.
+        direction: Whether the matches of several values ascend (1) or descend (-1) by value, or
+            keep the order of the result (0).
+    """
+
+    sort: Document
+    direction: int = 0
+
+
+async def order_of_queries(
+    foreign: ForeignSource, path: str, read: Pipeline, *, is_equality: bool
+) -> MatchOrder | None:
+    """Return the order of the queries on an indexed path, or None if a full read cannot have it.
+
+    `read` has the stages of the full read, including those of a view.
+    """
+    if isinstance(foreign, ExpandedView):
+        path = foreign.stored_path(path) or path
+        foreign = foreign.stored
+    index = await foreign.index_order(path)
+    # The matches of one value are ordered only by the later fields of the index.
+    order = MatchOrder(dict([*index.items()][is_equality:]), index.get(path, 0))
+    if not index or ignores_order(read.stages):
+        return MatchOrder({})
+    if await _may_follow_other_index(foreign, read, index):
+        return None
+    return _order_of_output(order, read.stages)
+
+
+async def _may_follow_other_index(stored: ForeignSource, read: Pipeline, index: Document) -> bool:
+    """Return whether the filter of a read may select documents that tie in another order."""
+    if read.match is None:
+        return False
+    nodes = conjuncts(read.match.filter.tree)
+    fixed = {node.path for node in nodes if type(node) is tree.Compare and node.op == "$eq"}
+    for path in sorted(read.match.filter.paths):
+        if (await stored.index_order(path)).keys() - fixed - index.keys():
+            return True
+    return False
+
+
+def _order_of_output(order: MatchOrder, stages: Sequence[Stage]) -> MatchOrder | None:
+    sort, direction = order
+    for stage in stages:
+        if isinstance(stage, SortStage):
+            own, direction = stage.sorter.spec, 0
+            ties = {path: way for path, way in sort.items() if path not in own}
+            sort = own | ties if ties else {}
+            continue
+        modified = stage.modified()
+        inputs, new_names = InputPaths(modified), {v: k for k, v in modified.renames.items()}
+        paths = [path if inputs.source_of(path) == path else new_names.get(path) for path in sort]
+        if None in paths:
+            return None
+        sort = dict(zip(filter(None, paths), sort.values(), strict=True))
+    return MatchOrder(sort, direction)
