@@ -66,7 +66,12 @@ def repair(directory: Path, *, dry_run: bool) -> int:
             _report(found, one, dry_run=dry_run)
         if dry_run:
             return 1
-        _carry_out(found, sets)
+        kept = _carry_out(found, sets)
+    # A cluster of several processes accepts writes only while it runs.
+    destination = ["--uri", "URI"] if kind == "processes" else ["--dbpath", str(directory)]
+    for one in sets.values():
+        for file in one.omitted:
+            print_line(file.advice(kept[file.member], destination))
     return 0
 
 
@@ -146,24 +151,32 @@ def _report(found: Classification, one: SetRepair, *, dry_run: bool) -> None:
         count = sum(len(salvage.records[bytes(c.uuid)]) for c in salvage.catalog.all())
         verb = "a repair would keep" if dry_run else "keeping"
         print_line(f"{salvage.dbpath}: {verb} {count} documents")
+    for file in one.omitted:
+        print_line(file.finding())
     for name in one.to_empty if dry_run else ():
         print_line(f"{found.path / name}: a repair would move it aside")
 
 
-def _carry_out(found: Classification, sets: dict[str, SetRepair]) -> None:
-    """Change the directory, in an order that lets an interrupted repair be run again."""
+def _carry_out(found: Classification, sets: dict[str, SetRepair]) -> dict[Path, Path]:
+    """Change the directory, in an order that lets an interrupted repair be run again.
+
+    Returns where the old files of each changed member are.
+    """
+    kept: dict[Path, Path] = {}
     disk, world, directory = RealDisk(), real_world(), found.path
     if found.kind == "processes" and any(fault.member is None for fault in found.faults):
         _layout(found, sets).rewrite(world.secrets)
     for one in sets.values():
         for name in one.to_empty:
-            _set_aside(directory, name)
+            kept[directory / name] = _set_aside(directory, name)
     if found.kind != "server":
         replace_file(disk, str(directory / REPAIRING), b"")
     for one in sets.values():
         for salvage in one.rebuilt_states:
             make_durable_dirs(disk, salvage.dbpath)
-            print_line(f"{salvage.dbpath}: the old files are in {rebuild(world, salvage)}")
+            old = rebuild(world, salvage)
+            kept.setdefault(Path(salvage.dbpath), Path(old))
+            print_line(f"{salvage.dbpath}: the old files are in {old}")
         if one.is_rebuilt and one.salvage.membership is not None and found.kind == "server":
             print_line(f"{directory} has left its replica set, and can initiate a new one")
     if found.kind != "server":
@@ -172,12 +185,14 @@ def _carry_out(found: Classification, sets: dict[str, SetRepair]) -> None:
         roster.record(disk, directory, names, accepts_losses=True)
         disk.remove(str(directory / REPAIRING))
         disk.fsync_dir(str(directory))
+    return kept
 
 
-def _set_aside(directory: Path, name: str) -> None:
+def _set_aside(directory: Path, name: str) -> Path:
     disk = RealDisk()
     kept = relocation.unused_directory(disk, str(directory), KEPT)
     disk.make_dirs(str(directory / kept))
     disk.rename(str(directory / name), str(directory / kept / name))
     disk.fsync_dir(str(directory))
     print_line(f"moved {name} to {directory / kept}")
+    return directory / kept / name

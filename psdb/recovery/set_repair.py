@@ -7,6 +7,7 @@ from pathlib import Path
 
 from psdb.launch import data_directory
 from psdb.launch.data_directory import Classification, State
+from psdb.recovery.omitted_files import OmittedFile, omitted_files
 from psdb_base.identifiers.namespaces import LOCAL
 from psdb_store.log.hard_state import is_witness
 from psdb_store.repair.salvage import Salvage
@@ -29,6 +30,7 @@ class SetRepair:
         self._damaged = [name for name in names if name in faults]
         self._older = [name for name in self._damaged if faults[name].state is State.MISMATCHED]
         own = [name for name in self._damaged if not faults[name].is_foreign]
+        self._foreign = [name for name in self._damaged if name not in own]
         sound = found.sound(names)
         self._has_majority = bool(sound) and found.has_majority(names)
         self._states: dict[str, Salvage] = {}
@@ -79,3 +81,10 @@ class SetRepair:
         local = Path(self.salvage.dbpath) / LOCAL
         has_local = self.source is not None and data_directory.contains(local, "server")
         return [*([Salvage(self._world, str(local))] if has_local else []), self.salvage]
+
+    @cached_property
+    def omitted(self) -> list[OmittedFile]:
+        """The data files that the result lacks, except those of the set's other copies."""
+        is_used = {self._path / name: lambda _path: False for name in self._foreign}
+        is_used |= {Path(one.dbpath): one.has_used for one in self.rebuilt_states}
+        return [file for each in is_used.items() for file in omitted_files(*each)]

@@ -70,6 +70,7 @@ class Salvage:
         self._disk, self.dbpath = world.disk, dbpath
         self._world, self._random = world, world.random
         self.is_edited = self.has_losses = False
+        self._sources: dict[str, bytes] = {}  # the collection of each file that was read
         self._hints: dict[bytes, dict[str, Any]] = {}
         self.findings: list[str] = []
         self._scratch = Scratch(world.disk)
@@ -112,6 +113,10 @@ class Salvage:
         salvage.dbpath = dbpath
         salvage._lose(f"{dbpath}: no member of this replica set has its files; it starts empty")
         return salvage
+
+    def has_used(self, path: str) -> bool:
+        """Return whether a data file was read into a collection that the state still has."""
+        return self._sources.get(path) in self.catalog.by_uuid
 
     def _lose(self, finding: str) -> None:
         self.findings.append(finding)
@@ -188,6 +193,8 @@ class Salvage:
                 self._store(uuid, rid, read_document(row["o"])[0] if "rid" in row else None)
         if uuid is None:
             self._lose(f"{self.dbpath}/{path}:1: without a header, it has no collection")
+        else:
+            self._sources[path] = uuid
         return count
 
     def _store(self, uuid: bytes, rid: int, raw: bytes | None) -> None:
@@ -321,6 +328,7 @@ class Salvage:
             if "drop" not in change and "dropIndexes" not in change:  # else it is gone already
                 raise
         if new != uuid:
+            self._sources |= {path: new for path, old in self._sources.items() if old == uuid}
             self.records[new].update(self.records.pop(uuid, {}))
             self._doubts[new] = self._doubts.pop(uuid, Doubts())
             self._damaged.update([new] if uuid in self._damaged else ())
