@@ -21,6 +21,8 @@ class StoreOptions(Struct, frozen=True):
         alone: The member is the only voter: it elects itself in `open`, and durable entries are
             committed. Otherwise the Raft driver advances the commit index.
         leaves_set: Discard the replica set configuration at startup, as a restore does.
+        oplog_end: If a tool reads a stopped member, the index of that member's last entry. The
+            oplog omits the later ones, which exist only in the tool's memory.
         background: Run checkpoints automatically. If off, only `checkpoint()` runs one.
         segment_bytes: A log segment is rotated once it exceeds this size. Startup verifies the
             whole last segment, even the part that is checkpointed.
@@ -57,6 +59,7 @@ class StoreOptions(Struct, frozen=True):
 
     alone: bool = True
     leaves_set: bool = False
+    oplog_end: int | None = None
     background: bool = True
     segment_bytes: int = 16 * 1024 * 1024
     oplog_bytes: int = 990 * 1024 * 1024

@@ -31,6 +31,7 @@ class Opening(Struct):
         disk: None if the server changes the files from the start.
         detached: The servers of `psdb.recovery.detached`, if the directory needs that.
         is_writable, is_outdated, warnings: See `psdb.embedded.directory.Endpoint`.
+        oplog_end: See `StoreOptions`.
     """
 
     dbpath: str
@@ -40,6 +41,7 @@ class Opening(Struct):
     is_writable: bool = True
     is_outdated: bool = False
     warnings: list[str] = field(default_factory=list)
+    oplog_end: int | None = None
 
 
 @contextmanager
@@ -60,9 +62,16 @@ def for_reader(path: Path, *, may_be_new: bool) -> Iterator[Opening]:
         for name in DISK.list(str(path)):  # any member may become the most recent of its set
             _record_identity(disk, path / name)
         warnings: list[str] = []
-        with recovery.detached.opened(path, disk, warnings.append) as servers:
-            dbpath = str(path) if CONFIG in servers else next(iter(servers.values()))
-            yield Opening(dbpath, CONFIG not in servers, disk, servers, False, warnings=warnings)
+        with recovery.detached.opened(path, disk, warnings.append) as members:
+            servers = {name: member.dbpath for name, member in members.items()}
+            opening = Opening(
+                str(path), CONFIG not in members, disk, servers, False, warnings=warnings
+            )
+            if opening.is_standalone:
+                member = next(iter(members.values()))
+                opening.dbpath = member.dbpath
+                opening.oplog_end = member.journal.end.index if member.membership else None
+            yield opening
         return
     is_outdated = any(
         member.entry_format < segments.FORMAT

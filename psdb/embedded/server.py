@@ -76,7 +76,7 @@ def run(
         if is_reader:
             arguments += ["--setParameter", f"{_EXPIRY}=false"]
         options = parse(arguments, None if opening.is_standalone else build_up_parser())
-        options.detached = opening.detached
+        options.detached, options.oplog_end = opening.detached, opening.oplog_end
         host = _Host(directory, opening, {runtime: lock}, log)
         document = as_document(options, arguments)
         return serve(options, document, host.run, is_checked=True, disk=opening.disk, output=log)

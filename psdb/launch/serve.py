@@ -467,7 +467,7 @@ def store_options(options: argparse.Namespace) -> StoreOptions:
         settings = replace(settings, pinned_bytes_min=usual.pinned_bytes)
     settings = replace(settings, cache_bytes=cache_bytes)
     if getattr(options, "detached", None):
-        settings = replace(settings, leaves_set=True)
+        settings = replace(settings, leaves_set=True, oplog_end=options.oplog_end)
     if options.oplogSize is not None:
         settings = replace(settings, oplog_bytes=options.oplogSize * 2**20)
     if options.oplogMinRetentionHours is not None:

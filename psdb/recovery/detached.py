@@ -45,14 +45,16 @@ class _InProcess(NewCluster):
 @contextmanager
 def opened(
     source: Path, disk: OverlayDisk, warn: Callable[[str], None]
-) -> Iterator[dict[str, str]]:
-    """Yield the dbpath of each server by the name of its shard, and keep others from starting.
+) -> Iterator[dict[str, Inventory]]:
+    """Yield each server as it was stored, by the name of its shard, and keep others out.
 
     `warn` receives the reasons why the directory may lack data.
     """
     world = replace(real_world(), disk=disk)
     with ExitStack() as locks:
-        yield asyncio.run(_detach(world, _members(source, locks, warn), warn))
+        members = _members(source, locks, warn)
+        asyncio.run(_detach(world, members, warn))
+        yield members
 
 
 def _members(source: Path, locks: ExitStack, warn: Callable[[str], None]) -> dict[str, Inventory]:
@@ -85,9 +87,7 @@ def _shard_name(member: Inventory) -> str | None:
     return msgspec.json.decode(names[-1], type=str) if names else None
 
 
-async def _detach(
-    world: World, members: dict[str, Inventory], warn: Callable[[str], None]
-) -> dict[str, str]:
+async def _detach(world: World, members: dict[str, Inventory], warn: Callable[[str], None]) -> None:
     cluster = _InProcess(world.random.object_id(), dict.fromkeys(members), Placement(), warn)
     for name, member in members.items():
         await _become_new_member(world, member)
@@ -106,7 +106,6 @@ async def _detach(
                 await detach(engine)
         finally:
             await engine.close()
-    return {name: member.dbpath for name, member in members.items()}
 
 
 async def _become_new_member(world: World, member: Inventory) -> None:

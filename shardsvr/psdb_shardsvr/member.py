@@ -473,6 +473,9 @@ class Member(Node):
             await self._start_outside_set()
             return
         else:
+            if self.store_options.oplog_end is not None:  # a tool reads a stopped member
+                (local := LocalCollections(self.storage)).show()
+                local.measure()
             await self.on_step_up()
         await super().start()
         self.services.supervise("TTLMonitor", self.ttl.run)

@@ -94,9 +94,13 @@ class LogScan:
         return self._has_read_all and self._rows is None
 
     @property
+    def _end(self) -> int:
+        return self._engine.options.oplog_end or self._engine.commit_index
+
+    @property
     def at_end(self) -> bool:
         """Whether a forward scan has returned all committed entries."""
-        is_current = self._at is not None and self._at >= self._engine.commit_index
+        is_current = self._at is not None and self._at >= self._end
         return is_current and self._rows is None
 
     async def next(self) -> Iterator[tuple[EntryView, int]]:
@@ -127,7 +131,7 @@ class LogScan:
         self._rows = None
 
     def _view_of(self, line: bytes) -> EntryView:
-        if self._newest is not None and entry_index(line) == self._engine.commit_index:
+        if self._newest is not None and entry_index(line) == self._end:
             return self._newest.view_of(line, self._version)
         return EntryView(line, self._version)
 
@@ -136,7 +140,7 @@ class LogScan:
         engine, count = self._engine, self._count
         if self._at is None:
             self._at = await self._begin()
-        first, end = engine.journal.first_index, engine.commit_index
+        first, end = engine.journal.first_index, self._end
         after = max(first - 1, self._at - count) if self._backwards else self._at
         count = self._at - after if self._backwards else min(count, end - after)
         lines = await engine.log_reader.read_lines(after, count, YIELD_BYTES) if count > 0 else []
@@ -163,8 +167,8 @@ class LogScan:
             (line,) = await engine.log_reader.read_lines(before - 1, 1)
             return before - (entry_format(line) < WITH_SPANS)
         if self._high == _LAST:
-            return engine.commit_index
-        return min(engine.commit_index, await engine.log_reader.index_before(self._high) + 1)
+            return self._end
+        return min(self._end, await engine.log_reader.index_before(self._high) + 1)
 
 
 class OplogSource:

@@ -119,6 +119,10 @@ def test_a_stopped_replica_set_and_one_member(tmp_path):
         fill(cluster.client())
     before = files(data)
     assert export(data) == export(data / "rs-1", "one member of a replica set") == CURRENT
+    oplog = tool("export", "--dbpath", data / "rs-1", "-d", "local", "-c", "oplog.rs")
+    entries = list(map(json.loads, oplog.stdout.splitlines()))
+    assert [one["o"] for one in entries if one["op"] == "d"] == [{"_id": 2}], oplog.stderr
+    assert entries[-1]["t"] <= json.loads((data / "rs-1/member.json").read_text())["term"]
     assert files(data) == before
 
 
