@@ -26,7 +26,7 @@ from parity.servers import MongoDB
 from psdb.compat.cases import Topology
 from support.mongodb import find_mongod
 
-CASES = 250
+CASES = 500
 
 
 class Hazard(NamedTuple):
@@ -161,13 +161,14 @@ class _Pipeline:
 class FailingScenario:
     """The scripts of one seed: `plain` for one server, and `placed` for its own topology."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, chosen=range(CASES)):
         rng = random.Random(f"failures {seed}")
         commands = [{"insert": "c", "documents": [_document(rng, n) for n in range(24)]}]
         for name in rng.sample(["k", *HAZARDS], rng.choice([0, 2])):
             index = {"key": {name: 1}, "name": name}
             commands.append({"createIndexes": "c", "indexes": [index]})
-        self.cases = [self._case(rng, f"v{number}") for number in range(CASES)]
+        cases = [self._case(rng, f"v{number}") for number in range(CASES)]
+        self.cases = [cases[at] for at in chosen]
         commands += [command for case in self.cases for command in case]
         self.sharded = seed % 4 == 3
         self.plain = [(scripts.DATABASE, command) for command in commands]
@@ -196,32 +197,36 @@ def _result(answer):
     return None if isinstance(answer, dict) else canonical(answer, repr, False)
 
 
+def _on_releases(scenario, releases):
+    results = [[_result(row[0]) for row in on_checkout(scenario, each)] for each in releases]
+    return list(zip(*results, strict=True))
+
+
 def compare(seed, releases, subject, mongodb, totals):
     scenario, differences = FailingScenario(seed), []
-    earlier = [[_result(row[0]) for row in on_checkout(scenario, each)] for each in releases]
     if subject is None:
         actual = scripts.measure(scenario.placed, scenario.sharded)
     else:
         actual = on_checkout(scenario, subject)
-    before = list(zip(*earlier, strict=True))
     if mongodb is None:
-        expected = [each[0] if len(set(each)) == 1 else None for each in before]
+        rows = _on_releases(scenario, releases)
+        expected = [each[0] if len(set(each)) == 1 else None for each in rows]
     else:
         with mongodb_sender(mongodb.client) as send:
             expected = list(map(_result, scripts.run(send, scenario.plain)))
-    for case, (answer, _), right, old in zip(scenario.cases, actual, expected, before, strict=True):
-        result = _result(answer)
-        if right is None and result and not any(old):
-            totals["succeed only here, unlike in any release"] += 1
-        elif right is None:
-            totals["succeed only here" if result else "fail on both"] += 1
-        elif result == right:
-            totals["succeed on both"] += 1
-        elif result is None and right not in old:
-            totals["fail only here, as in every release"] += 1
+    results = [_result(answer) for answer, _ in actual]
+    unequal = [at for at in range(CASES) if results[at] != expected[at]]
+    totals["equal"] += CASES - len(unequal)
+    for at, old in zip(
+        unequal, _on_releases(FailingScenario(seed, unequal), releases), strict=True
+    ):
+        if expected[at] is None:
+            totals[f"succeed only on PSDB, {'as before' if any(old) else 'newly'}"] += 1
+        elif results[at] is None and expected[at] not in old:
+            totals["fail only on PSDB, as before"] += 1
         else:
-            differences.append(f"{case}\n  expected: {right[:100]}\n  PSDB: {str(answer)[:200]}")
-    return len(actual), differences
+            differences.append(f"{scenario.cases[at]}\n  PSDB: {str(actual[at][0])[:200]}")
+    return CASES, differences
 
 
 def main(arguments):
