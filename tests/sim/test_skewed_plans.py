@@ -8,6 +8,7 @@ from bson import Binary, Int64
 from parity.reads import scripts
 from parity.simulated import simulated
 from psdb_base.errors import Code
+from psdb_query.stages.spilling import ExternalSort
 
 pytestmark = pytest.mark.slow
 COUNT, LOCAL = 5000, 100
@@ -360,14 +361,15 @@ def test_pages_with_ties_follow_the_index_of_their_sort(read, spec):
 
 @pytest.mark.parametrize("distant", [[], [0]])
 @pytest.mark.parametrize("field", "kt")
-def test_a_long_page_leaves_its_index_after_the_last_match(read, field, distant):
-    leading = list(range(COUNT - 1, 0, -20 if field == "k" else -1))[:14]
+@pytest.mark.parametrize("count", [14, 150])
+def test_a_long_page_leaves_its_index_after_the_last_match(read, count, field, distant):
+    leading = list(range(COUNT - 1, 0, -20 if field == "k" else -1))[:count]
     unindexed = {"$match": {"$or": [{"t": {"$in": leading + distant}}, {"m": -1}]}}
     stages = unindexed, {"$unset": "a"}, {"$sort": {field: -1}}
     found, cost = read("timed", *stages, {"$limit": 500})
     assert [each["t"] for each in found] == leading + distant
     assert found[:5] == read("timed", *stages, {"$limit": 5})[0]
-    assert distant or cost["keys"] < COUNT / 10
+    assert 0 < cost["keys"] < COUNT / 5
 
 
 def test_a_repeated_page_without_ties_is_not_planned(read):
@@ -414,3 +416,17 @@ def test_cached_keys_do_not_count_toward_a_full_read(read):
         found, cost = read("timed", {"$match": {"k": {"$lt": 3}}}, stage)
         assert joined_ids(found) == [[COUNT - 40 + e["k"], COUNT - 20 + e["k"]] for e in found]
         assert not cost["uses", "fullRead"]
+
+
+@pytest.mark.parametrize("projection", [{"k": 1}, {"s": 0}, {"k": {"$add": ["$k", 0]}}])
+def test_a_find_spills_only_what_its_projection_needs(monkeypatch, projection):
+    sizes, add = [], ExternalSort.add
+    monkeypatch.setattr(ExternalSort, "add", lambda *given: sizes.append(given[2]) or add(*given))
+    wanted = [{"_id": n, "k": n} for n in range(50)]
+    script = [
+        ("admin", {"setParameter": 1, "internalQueryMaxBlockingSortMemoryUsageBytes": 1500}),
+        ("d", {"insert": "c", "documents": [each | {"s": "x" * 10_000} for each in wanted]}),
+        ("d", {"find": "c", "sort": {"k": -1}, "projection": projection}),
+    ]
+    assert scripts.measure(script, sharded=False)[0][0] == wanted[::-1]
+    assert 0 < sum(sizes) < 50_000

@@ -1,7 +1,8 @@
 """External sort for a `find` whose results exceed the memory limit.
 
 The query is run again without its sort, and the sort keys and documents are written to sorted runs
-in the dbpath. Like a sort in memory, it returns the versions that it sorted.
+in the dbpath, without the fields that the projection does not need. Like a sort in memory, it
+returns the versions that it sorted.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from psdb_query.stages.spilling import ExternalSort
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.planning.javascript import next_records
+from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.source import Source
 from psdb_store.records.record import NOT_PLAIN, Record
@@ -33,7 +35,8 @@ class SpilledSort:
         done: All records have been returned.
     """
 
-    def __init__(self, ports: Ports, plan: ReadPlan) -> None:
+    def __init__(self, ports: Ports, plan: ReadPlan, projector: Projector | None) -> None:
+        self._projector = projector
         self.done = False
         self._ports = ports
         self._plan = plan
@@ -79,6 +82,7 @@ class SpilledSort:
         read, source = replace(self._plan.read, filter=query.filter), Source(op, query.state)
         execution = source.plan(read, min=query.min, max=query.max, meta=query.needs_meta).open()
         op.ran(execution)
+        narrow = self._projector.narrowing() if self._projector else None
         while not execution.done:
             rows: list[tuple[bytes, Any]] = []
             size = 0
@@ -87,8 +91,9 @@ class SpilledSort:
                 if query.sort.needs_meta:
                     env = {**env, META: execution.meta(record)}
                 key = query.sort.key(record.peek(), env)
-                rows.append((key, {"r": Int64(record.rid), "b": record.raw, "p": record.is_plain}))
-                size += len(key) + len(record.raw) + _ROW_BYTES
+                raw = narrow(record) if narrow else record.raw
+                rows.append((key, {"r": Int64(record.rid), "b": raw, "p": record.is_plain}))
+                size += len(key) + len(raw) + _ROW_BYTES
             await self._sort.add(rows, size)
             await op.yield_point()
         async for batch in self._sort.sorted():

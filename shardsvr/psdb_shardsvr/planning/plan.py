@@ -67,27 +67,23 @@ class Plan:
         return execution.peek() if is_complete and execution.failed is None else None
 
     @pausable
-    def stop_at_last_match(self, rival: Plan, work: int) -> tuple[int, int]:
-        """End the trial's scan if it has all matches, so that it skips the rest of its index.
+    def run_to_gap(self, work: int, most: int) -> list[Record] | None:
+        """Continue the trial until some work finds no match, and return its results so far.
 
-        After `work` without a match, `rival`, a plan of the same filter, searches for one that the
-        trial lacks. The results and their order stay those of this plan. Returns the keys and the
-        documents that `rival` has examined.
+        Returns None if it ends before that, or has found `most` results.
         """
         execution = self._trial_execution = self.resume()
-        trial, count = Trial(self.winner, execution), -1
-        while execution.found > count:
+        trial = Trial(self.winner, execution)
+        end = trial.work + work
+        while not (trial.failed or execution.root.done or execution.found >= most):
+            if trial.work >= end:
+                return execution.peek()
             count = execution.found
-            trial.run_until(trial.work + work, self.query)
-            if trial.has_enough(self.query):
-                return 0, 0
-        known, search = {record.rid for record in execution.peek()}, rival.open()
-        while known.issuperset([record.rid for record in search.next_batch(count + 1)]):
-            if search.done:
-                execution.root.done = True
-                break
+            execution.advance(min(work, most - count))
+            if execution.found > count:
+                end = trial.work + work
             pace(PAUSE_STEPS)
-        return search.examined()
+        return None
 
     def open(self) -> Execution:
         """Start an execution, and count it for `$indexStats`."""

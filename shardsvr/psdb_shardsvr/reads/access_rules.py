@@ -8,14 +8,15 @@ without rules the collection is scanned. A command has no stages: the planner ge
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import pairwise, starmap, takewhile
-from operator import ne
+from itertools import takewhile
 from typing import Final
 
 from msgspec.structs import replace
 
-from psdb_base.scheduling.pausing import pausable
-from psdb_query.filters.conditions import can_fail
+from psdb_base.errors import MongoError, is_interruption
+from psdb_base.limits import REPLY_BATCH_BYTES_MAX
+from psdb_base.scheduling.pausing import PAUSE_STEPS, pace, paced, pausable
+from psdb_query.context import Env
 from psdb_query.sorting import Sorter
 from psdb_query.stages.model import NOTHING
 from psdb_query.stages.sort import SortStage
@@ -200,18 +201,20 @@ def _push_untied_sort(source: Source, read: Read) -> ReadPlan | None:
     if page.limit >= RESULTS_WANTED or not _indexes_to_try(source, read, sort):
         return None
 
-    def is_untied(records: list[Record]) -> bool:
-        keys = (sort.key(record.peek(), read.env) for record in records)
-        return all(starmap(ne, pairwise(keys)))
-
     page = replace(page, limit=page.limit + 1)
     if found := _look_up(source, page):
-        return _plan_of_lookup(source, page, *found) if is_untied(found[1]) else None
+        return (
+            _plan_of_lookup(source, page, *found) if _is_untied(found[1], sort, read.env) else None
+        )
     plan = _push_sort(source, page)
     work = source.state.collection.count // _PREVIEW_DIVISOR
     if plan is None or (records := plan.planned.preview(work)) is None:
         return None
-    return plan if is_untied(records) else None
+    return plan if _is_untied(records, sort, read.env) else None
+
+
+def _is_untied(records: list[Record], sort: Sorter, env: Env) -> bool:
+    return len({sort.key(record.peek(), env) for record in paced(records)}) == len(records)
 
 
 @pausable
@@ -241,15 +244,46 @@ def _push_probed_sort(source: Source, read: Read) -> ReadPlan | None:
 
 @pausable
 def _follow_index(source: Source, page: Read, unsorted: Plan) -> ReadPlan | None:
-    """Read a page in the order of its hinted index. `unsorted` is the plan of its filter alone."""
+    """Read a page in the order of its hinted index. `unsorted` is the plan of its filter alone.
+
+    A long page that its matches cannot fill would scan the whole index. At the first gap between
+    matches, it therefore gets the others from `unsorted`, unless only the index can order them.
+    """
     assert page.filter is not None
-    plan = _push_sort(source, page)
-    # A second scan must raise no error of its own, and `explain` has no place for it.
-    if plan is not None and (page.limit or 0) >= RESULTS_WANTED and source.op.may_look_up:
-        if not (page.filter.is_scripted or can_fail(page.filter.tree, page.env)):
-            work = 2 * _PROBED_MATCHES * _ENTRIES_PER_MATCH
-            source.op.add_examined(*plan.planned.stop_at_last_match(unsorted, work))
-    return plan
+    assert page.sort is not None
+    plan, limit, collection = _push_sort(source, page), page.limit or 0, source.state.collection
+    # `explain` has no place for a second scan.
+    if not plan or limit < RESULTS_WANTED or page.filter.is_scripted or not source.op.may_look_up:
+        return plan
+    fitting = REPLY_BATCH_BYTES_MAX * collection.count // max(1, collection.data_size_bytes)
+    most = min(limit, max(RESULTS_WANTED, fitting))
+    if (known := plan.planned.run_to_gap(2 * _PROBED_MATCHES * _ENTRIES_PER_MATCH, most)) is None:
+        return plan
+    others = _other_matches(source, unsorted, known, most - len(known))
+    if others is None or not _is_untied(others, page.sort, page.env):
+        return plan
+    source.op.add_examined(*plan.planned.open().examined())
+    return ReadPlan(source, page, None, plan.done, known + others)
+
+
+@pausable
+def _other_matches(
+    source: Source, plan: Plan, known: list[Record], most: int
+) -> list[Record] | None:
+    """Return a plan's results that are not known, or None if they are too many or it fails."""
+    rids, search = {record.rid for record in paced(known)}, plan.open()
+    others: list[Record] = []
+    try:
+        while not search.done and len(others) <= most:
+            others += [one for one in search.next_batch(RESULTS_WANTED) if one.rid not in rids]
+            pace(PAUSE_STEPS)
+    except MongoError as error:  # the page may end before the document that fails
+        if is_interruption(error):
+            raise
+        return None
+    finally:
+        source.op.add_examined(*search.examined())
+    return others if len(others) <= most else None
 
 
 @pausable

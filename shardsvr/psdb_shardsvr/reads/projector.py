@@ -96,6 +96,15 @@ class Projector:
             return bson_codec.encode_plain([apply(document, env) for document in documents])
         return _leading(self._encoded, records)
 
+    def narrowing(self) -> Callable[[Record], bytes] | None:
+        """Return a function that shrinks a record's BSON and leaves its projection the same."""
+        if self.is_pruning:
+            return self._encoded
+        if (paths := self.projection.paths) is None or len(paths) > _SELECTED_FIELDS_MAX:
+            return None
+        selector = FieldSelector(path.partition(".")[0] for path in sorted(paths))
+        return lambda record: selector.select_all(record.raw)
+
     def _repays_numpy(self, count: int, size: int) -> bool:
         if count >= _RECORDS_MIN or self.projection.added:
             return count >= _RECORDS_MIN

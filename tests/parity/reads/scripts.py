@@ -113,6 +113,7 @@ def work_of(deployment):
     members = deployment.primaries
     return Counter(
         documents=sum(member.operations.counters.docs for member in members),
+        keys=sum(member.operations.counters.keys for member in members),
         bytes=sum(map(_traffic, members)) if members[1:] else 0,
         getMore=sum(member.operations.counters.begun.get("getMore", 0) for member in members),
         vectorized=sum(member.optimizations.uses().get("vectorized", 0) for member in members),

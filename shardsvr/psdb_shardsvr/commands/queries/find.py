@@ -228,7 +228,7 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
     # As in MongoDB, `returnKey` overrides the projection and `showRecordId`.
     returns_key = request.args.get("returnKey")
     project: Project | None = None
-    step = YIELD_DOCUMENTS
+    step, projector = YIELD_DOCUMENTS, None
     if returns_key:
         project = partial(
             project_each, key_projection(plan, execution, request.args.get("projection"))
@@ -239,14 +239,15 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
         shape = meta_projection(plan, execution, projection, env, shows_record_id=shows_id)
         project = partial(project_each, shape)
     elif projection is not None:
-        project, step = _projecting(plan.query, Projector(projection, env))
+        projector = Projector(projection, env)
+        project, step = _projecting(plan.query, projector)
     spilled = None
     if (
         plan.query.sort is not None
         and not plan.sorted_by_index
         and _may_spill(request, opened.read)
     ):
-        spilled = SpilledSort(ports_for(request), opened)
+        spilled = SpilledSort(ports_for(request), opened, projector)
     is_scripted = scripts is not None and scripts.used
     return FindSource(execution, project, step, spilled, scripts if is_scripted else None)
 
