@@ -26,6 +26,7 @@ import threading
 from pathlib import Path
 from typing import Any
 
+from psdb_base import optional
 from support.slices import WHOLE
 from support.sources import ROOT, modules
 
@@ -226,7 +227,11 @@ def _serve(descriptor: int) -> None:
     with collector.paused():
         for module in modules():  # includes the modules that servers import on first use
             if not module.startswith(_NOT_PRELOADED) and not module.endswith("__main__"):
-                importlib.import_module(module)
+                try:
+                    importlib.import_module(module)
+                except ModuleNotFoundError as error:
+                    if error.name not in optional.PACKAGES:
+                        raise
     scratch = Path(tempfile.mkdtemp(prefix="psdb-"))  # with one, the children die with the parent
     TestForkLoop(socket.socket(fileno=descriptor), os.dup(0), main_then_flush, scratch).run([])
 
