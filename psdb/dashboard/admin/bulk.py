@@ -9,7 +9,7 @@ from bson.timestamp import Timestamp
 from pymongo.errors import WriteError
 
 from psdb.dashboard.data.display import display_text
-from psdb.dashboard.data.queries import Query, collection_of, exact, parse_field
+from psdb.dashboard.data.queries import Query, collection_of, exact, parse_collation, parse_field
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb.tools.transfer.importing.rejections import describe_rejection
@@ -17,6 +17,7 @@ from psdb.tools.transfer.raw_documents import encode_document
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_query.collation.spec import Collation
 from psdb_query.context import CompileContext, make_env
 from psdb_query.filters import compile_filter
 from psdb_query.updates import compile_update
@@ -32,7 +33,9 @@ def _selection(session: Session, request: Document) -> Query:
     condition = parse_field(request, "filter", dict, None)
     if condition is None or request.get("pipeline"):
         raise BadRequestError("filter: expected a document; {} matches all documents")
-    return Query(collection_of(session, request), condition, {}, {}, None)
+    if request.get("querySkip") or request.get("queryLimit"):
+        raise BadRequestError("a skip or a limit cannot apply to a change of all matches")
+    return Query(collection_of(session, request), condition, {}, {}, None, parse_collation(request))
 
 
 def _update(request: Document) -> tuple[Any, list[Document] | None]:
@@ -80,7 +83,8 @@ def _apply_operators(
 ) -> Document:
     """Use the server's own code, because a standalone server has no transaction to roll back."""
     now = exact(query.collection.database.command("hello")["localTime"])
-    context, env = CompileContext(clock=lambda: now), make_env(now, Timestamp(int(now) // 1000, 1))
+    context = CompileContext(clock=lambda: now, collation=Collation.parse(query.collation or {}))
+    env = make_env(now, Timestamp(int(now) // 1000, 1))
     compiled = compile_update(exact(update), context, exact(array_filters))
     position = None
     if compiled.needs_position:
@@ -92,7 +96,9 @@ def update_many(session: Session, request: Document) -> Document:
     query = _selection(session, request)
     update, array_filters = _update(request)
     try:
-        result = query.collection.update_many(query.filter, update, array_filters=array_filters)
+        result = query.collection.update_many(
+            query.filter, update, array_filters=array_filters, collation=query.collation
+        )
     except WriteError as error:
         reason = describe_rejection(error.details or {"errmsg": error})
         raise BadRequestError(f"{reason} (other documents may have been updated)") from None
@@ -101,4 +107,5 @@ def update_many(session: Session, request: Document) -> Document:
 
 def delete_many(session: Session, request: Document) -> Document:
     query = _selection(session, request)
-    return {"deleted": query.collection.delete_many(query.filter).deleted_count}
+    result = query.collection.delete_many(query.filter, collation=query.collation)
+    return {"deleted": result.deleted_count}

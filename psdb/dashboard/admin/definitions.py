@@ -5,7 +5,13 @@ from __future__ import annotations
 from psdb.dashboard.admin.namespaces import create
 from psdb.dashboard.data.collection_info import list_collections
 from psdb.dashboard.data.document_text import format_value
-from psdb.dashboard.data.queries import collection_of, exact, parse_field, required_text
+from psdb.dashboard.data.queries import (
+    collection_of,
+    exact,
+    parse_collation,
+    parse_field,
+    required_text,
+)
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
@@ -37,7 +43,8 @@ def set_validator(session: Session, request: Document) -> Document:
 
 
 def create_view(session: Session, request: Document) -> Document:
-    create(session, request, _view(request))
+    collation = parse_collation(request)
+    create(session, request, _view(request) | ({"collation": collation} if collation else {}))
     return {}
 
 

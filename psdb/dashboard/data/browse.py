@@ -69,7 +69,7 @@ def documents(session: Session, request: Document) -> Document:
     page = {"documents": texts, "keys": keys, "skip": skip, "more": more, "wrote": query.writes}
     if not more and (texts or not skip):
         page["count"] = skip + len(texts)
-    elif query.pipeline is None and not query.filter:
+    elif query.pipeline is None and not (query.filter or query.options):
         page["count"] = query.collection.estimated_document_count()
     return page
 
@@ -97,6 +97,7 @@ def explain(session: Session, request: Document) -> Document:
     else:
         parts = {"filter": query.filter, "sort": query.sort, "projection": query.projection}
         command = {"find": name} | {part: value for part, value in parts.items() if value}
+    command |= query.options
     clock = RealClock()
     began = clock.monotonic()
     reply = query.collection.database.command(

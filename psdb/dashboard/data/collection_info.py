@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
+from pymongo.collection import Collection
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
@@ -17,6 +18,7 @@ from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
+from psdb_base.sharding.shard_keys import KeyPattern
 
 _SIZES: Final = ("count", "size", "avgObjSize", "storageSize", "nindexes", "totalIndexSize")
 _UNAVAILABLE: Final = (
@@ -33,14 +35,19 @@ def describe(session: Session, request: Document) -> Document:
     if not entries:
         return {"kind": None}
     kind, options = entries[0]["type"], entries[0].get("options", {})
-    catalog = session.monitor.client["config"]["collections"]
-    placement = _if_available(lambda: catalog.find({"_id": collection.full_name}))
+    shard_key = _shard_key(collection)
     return {
         "kind": "capped" if options.get("capped") else kind,
         "options": [[name, _format(value)] for name, value in options.items()],
-        "shardKey": next((_format(r["key"]) for r in placement if not r.get("unsplittable")), None),
+        "shardKey": shard_key and _format(shard_key.spec),
         **({} if kind == "view" else statistics(collection.database, collection.name)),
     }
+
+
+def _shard_key(collection: Collection[Document]) -> KeyPattern | None:
+    catalog = collection.database.client["config"]["collections"]
+    rows = _if_available(lambda: catalog.find({"_id": collection.full_name}))
+    return next((KeyPattern(row["key"]) for row in rows if not row.get("unsplittable")), None)
 
 
 def list_collections(database: Database[Document], condition: Document) -> list[Document]:
@@ -71,8 +78,12 @@ def indexes(session: Session, request: Document) -> Document:
     collection = collection_of(session, request)
     sizes = _stats(collection.database, collection.name).get("indexSizes", {})
     usage = _if_available(lambda: collection.aggregate([{"$indexStats": {}}], maxTimeMS=QUERY_MS))
+    specs, shard_key = list(map(dict, collection.list_indexes())), _shard_key(collection)
+    supporting = [spec for spec in specs if shard_key and shard_key.is_supported_by(spec)]
+    # The server keeps the last index of a shard key, unless that key is hashed.
+    required = supporting if shard_key and not shard_key.hashed and len(supporting) == 1 else []
     rows = []
-    for spec in collection.list_indexes():
+    for spec in specs:
         accesses = [row["accesses"] for row in usage if row["name"] == spec["name"]]
         rows.append(
             {
@@ -84,6 +95,8 @@ def indexes(session: Session, request: Document) -> Document:
                     if name not in ("key", "name", "ns", "v")
                 ],
                 "hidden": bool(spec.get("hidden")),
+                "shardKey": spec in supporting,
+                "required": spec["name"] == "_id_" or spec in required,
                 "bytes": sizes.get(spec["name"]),
                 "uses": sum(row["ops"] for row in accesses) if accesses else None,
                 "since": min((int(row["since"]) for row in accesses), default=None),

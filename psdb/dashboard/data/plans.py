@@ -23,7 +23,7 @@ _COUNTS: Final = {"docs": "totalDocsExamined", "keys": "totalKeysExamined"}
 
 
 def summarize(reply: Document, elapsed_ms: int) -> Document:
-    """Return the `parts` of a plan, the router's first, and their `total`."""
+    """Return the `parts` of a plan, the router's first, their `total`, and the `orphans` in it."""
     merge = reply.get("executionStats", {}).get("executionStages", {})
     if "shards" in merge:
         plans = {one["shardName"]: one for one in reply["queryPlanner"]["winningPlan"]["shards"]}
@@ -40,7 +40,8 @@ def summarize(reply: Document, elapsed_ms: int) -> Document:
     ms = max((one["ms"] for one in shards), default=0) + router.get("ms", 0)
     total = {count: sum(part[count] for part in parts) for count in _COUNTS}
     total |= {"returned": parts[0]["returned"], "ms": min(ms, elapsed_ms)}
-    return {"parts": parts, "total": total}
+    orphans = sum(node.get("orphans", 0) for part in parts for node in _nodes(part["tree"]))
+    return {"parts": parts, "total": total, "orphans": orphans}
 
 
 def problem_of(summary: Document) -> Reason | None:
@@ -95,6 +96,7 @@ def _tree(plan: Document, run: Document) -> Document:
         "returned": returned,
         "docs": docs,
         "keys": keys,
+        "orphans": run.get("chunkSkips", 0),
     }
 
 

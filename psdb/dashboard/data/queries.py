@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
@@ -80,54 +81,85 @@ def parse_pipeline(request: Document) -> list[Document] | None:
     return pipeline
 
 
+def parse_collation(request: Document) -> Document | None:
+    return parse_field(request, "collation", dict, None) or None
+
+
+def _parse_count(request: Document, name: str, label: str) -> int:
+    text = str(request.get(name) or "").strip()
+    if not re.fullmatch(r"[0-9]{0,18}", text):
+        raise BadRequestError(f"{label}: expected a number of documents, such as 10")
+    return int(text or 0)
+
+
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A `find` or, if `pipeline` is not None, an aggregation."""
+    """A `find` or, if `pipeline` is not None, an aggregation. Only a `find` skips and limits."""
 
     collection: Collection[Document]
     filter: Document
     sort: Document
     projection: Document
     pipeline: list[Document] | None
+    collation: Document | None = None
+    skip: int = 0
+    limit: int = 0
+
+    @property
+    def options(self) -> Document:
+        """The options that were given, as fields of a command."""
+        options = {"collation": self.collation, "skip": self.skip, "limit": self.limit}
+        return {name: value for name, value in options.items() if value}
 
     @property
     def writes(self) -> bool:
         return any(_WRITING_STAGES & stage.keys() for stage in self.pipeline or ())
 
     def source_stages(self) -> list[Document]:
-        """Return stages that select the query's documents, without its sort and projection."""
+        """Return stages that select the query's documents, in any order and unprojected."""
         if self.pipeline is not None:
             return self.pipeline
-        return [{"$match": self.filter}] if self.filter else []
+        stages: Document = {"$match": self.filter}
+        if self.skip or self.limit:
+            stages |= {"$sort": self.sort, "$skip": self.skip, "$limit": self.limit}
+        return [{name: value} for name, value in stages.items() if value]
 
     def aggregate(self, *stages: Mapping[str, Any]) -> list[Document]:
         """Run further stages on the query's documents."""
         pipeline = [*self.source_stages(), *stages]
-        with raw_collection(self.collection).aggregate(pipeline, maxTimeMS=QUERY_MS) as cursor:
+        collection = raw_collection(self.collection)
+        with collection.aggregate(pipeline, collation=self.collation, maxTimeMS=QUERY_MS) as cursor:
             return [bson_codec.decode(bytes(row.raw)) for row in cursor]
 
     def count(self) -> int:
         if self.pipeline is None:
             command = {"count": self.collection.name, "query": self.filter, "maxTimeMS": QUERY_MS}
-            return int(self.collection.database.command(command)["n"])
+            return int(self.collection.database.command(command | self.options)["n"])
         return sum(int(row["n"]) for row in self.aggregate({"$count": "n"}))
 
     def results(self, skip: int = 0, limit: int = 0, time_ms: int = QUERY_MS) -> Iterator[bytes]:
-        """Yield the BSON of the results. A limit of 0 means all of them."""
+        """Yield the BSON of one page of the results. A limit of 0 means all of them."""
+        if self.limit:
+            if skip >= self.limit:
+                return
+            limit = min(limit or self.limit, self.limit - skip)
         collection = raw_collection(self.collection)
         cursor: Any
         if self.pipeline is None:
             cursor = collection.find(
                 self.filter,
                 self.projection or None,
-                skip=skip,
+                collation=self.collation,
+                skip=self.skip + skip,
                 limit=limit,
                 sort=list(self.sort.items()) or None,
                 max_time_ms=time_ms,
             )
         else:
             paging = [{"$skip": skip}, {"$limit": limit}] if limit and not self.writes else []
-            cursor = collection.aggregate([*self.pipeline, *paging], maxTimeMS=time_ms)
+            cursor = collection.aggregate(
+                [*self.pipeline, *paging], collation=self.collation, maxTimeMS=time_ms
+            )
         with cursor:
             yield from (bytes(row.raw) for row in cursor)
 
@@ -142,6 +174,9 @@ def query_of(session: Session, request: Document, *, writes: bool = False) -> Qu
         parse_field(find, "sort", dict, {}),
         parse_field(find, "projection", dict, {}),
         pipeline,
+        parse_collation(request),
+        _parse_count(find, "querySkip", "skip"),  # `skip` and `limit` select a page
+        _parse_count(find, "queryLimit", "limit"),
     )
     if query.writes and not session.may_write:
         raise BadRequestError(

@@ -12,7 +12,14 @@ from pymongo.errors import PyMongoError
 from psdb.cli.messages import error_summary
 from psdb.dashboard.data.display import display_text
 from psdb.dashboard.data.document_text import format_value
-from psdb.dashboard.data.queries import QUERY_MS, Query, collection_of, exact, parse_pipeline
+from psdb.dashboard.data.queries import (
+    QUERY_MS,
+    Query,
+    collection_of,
+    exact,
+    parse_collation,
+    parse_pipeline,
+)
 from psdb.dashboard.sessions import Session
 from psdb.tools.constructors import CONSTRUCTORS
 from psdb_base.documents.values import Document
@@ -68,7 +75,7 @@ def _paths(value: Any, prefix: str) -> Iterator[str]:
 def stages(session: Session, request: Document) -> Document:
     """Return the first results of each stage, up to the first one that fails or would write."""
     pipeline = parse_pipeline(request) or []
-    query = Query(collection_of(session, request), {}, {}, {}, [])
+    query = Query(collection_of(session, request), {}, {}, {}, [], parse_collation(request))
     rows: list[Document] = []
     with pymongo.timeout(QUERY_MS / 1000):  # for all stages together
         for count, stage in enumerate(pipeline, 1):

@@ -139,6 +139,14 @@ def is_user_command(command: str) -> bool:
     return command not in MONITORING_COMMANDS and not command.startswith("_")
 
 
+def lists_operations(query: Document) -> bool:
+    """Return whether a query is a `$currentOp` pipeline, as a router sends for each `currentOp`."""
+    match query.get("pipeline"):
+        case [{"$currentOp": _}, *_]:
+            return True
+    return False
+
+
 def operation_row(row: Document, address: str) -> Document:
     """Convert a `currentOp` entry to a table row."""
     command = {

@@ -31,6 +31,7 @@ from psdb.dashboard.monitoring.operation_rows import (
     MONITORING_COMMANDS,
     is_user_command,
     is_user_operation,
+    lists_operations,
     operation_row,
 )
 from psdb.dashboard.monitoring.schedule import Step
@@ -262,7 +263,11 @@ class ServerMonitor:
             Entry.of(json.loads(line), self.address, is_router=is_router)
             for line in reversed(slow_lines)
         ]
-        self.slow.extend(entry for entry in entries if is_user_command(entry.command))
+        self.slow.extend(
+            entry
+            for entry in entries
+            if is_user_command(entry.command) and not lists_operations(entry.query)
+        )
 
 
 _NOT_ALLOWED: Final = (Code.UNAUTHORIZED, Code.AUTHENTICATION_FAILED)

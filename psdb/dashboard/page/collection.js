@@ -16,18 +16,20 @@ import {link} from "./routes.js";
 import {schemaTab} from "./schema.js";
 import {stagesTab} from "./stages.js";
 
+const SOURCE_INPUTS = ["query", "collation"];
+const FIND_INPUTS = ["sort", "projection", "querySkip", "queryLimit"];
+const INPUTS = [...SOURCE_INPUTS, ...FIND_INPUTS];
 // `inputs` are the parts of the query form that a tab uses.
 const TABS = {
   files: {title: "Files", render: filesTab, inputs: []},
-  documents: {title: "Documents", render: documentsTab, inputs: ["query", "sort", "projection"]},
-  stages: {title: "Stages", render: stagesTab, inputs: ["query"]},
-  schema: {title: "Schema", render: schemaTab, inputs: ["query"]},
-  chart: {title: "Chart", render: chartTab, inputs: ["query"]},
-  plan: {title: "Plan", render: planTab, inputs: ["query", "sort", "projection"]},
+  documents: {title: "Documents", render: documentsTab, inputs: INPUTS},
+  stages: {title: "Stages", render: stagesTab, inputs: SOURCE_INPUTS},
+  schema: {title: "Schema", render: schemaTab, inputs: SOURCE_INPUTS},
+  chart: {title: "Chart", render: chartTab, inputs: SOURCE_INPUTS},
+  plan: {title: "Plan", render: planTab, inputs: INPUTS},
   indexes: {title: "Indexes", render: indexesTab, inputs: []},
   definition: {title: "Validation", render: definitionTab, inputs: []},
 };
-const INPUTS = TABS.documents.inputs;
 const OPTION_CHARACTERS = 60;
 
 export class CollectionView {
@@ -67,21 +69,24 @@ export class CollectionView {
     return h("form", {class: "query-form", onsubmit: submit},
       field("Filter or pipeline", "query", {kinds: queryKinds, placeholder: "{ price: 10 }  or  [ … ]", oninput: () => this.showInputs()}),
       field("Sort", "sort", {placeholder: "{ price: -1 }"}), field("Fields", "projection", {placeholder: "{ name: 1 }"}),
-      h("div", {class: "buttons"}, h("button", {class: "main"}, "Run"), h("button", {type: "button", onclick: () => showQueries(this)}, "Queries")));
+      h("div", {class: "buttons"}, h("button", {class: "main"}, "Run"), h("button", {type: "button", onclick: () => showQueries(this)}, "Queries")),
+      h("details", {}, h("summary", {}, "More options"), h("div", {class: "query-options"},
+        field("Skip", "querySkip", {placeholder: "0"}), field("Limit", "queryLimit", {placeholder: "all"}),
+        field("Collation", "collation", {placeholder: '{ locale: "en", strength: 2 }'}))));
   }
 
-  /** Hides the inputs that do not apply. A pipeline has its own sort and projection stages. */
+  /** Hides the inputs that do not apply. A pipeline has stages in their place. */
   showInputs() {
     const {inputs} = TABS[this.tab];
     const isPipeline = this.form.elements.query.value.trim().startsWith("[");
     this.form.hidden = !inputs.length;
-    for (const name of ["sort", "projection"]) this.form.elements[name].closest("label").hidden = isPipeline || !inputs.includes(name);
+    for (const name of FIND_INPUTS) this.form.elements[name].closest("label").hidden = isPipeline || !inputs.includes(name);
   }
 
   /** Returns the current query as the API takes it. */
   query() {
-    const {query = "", sort, projection} = this.parameters;
-    return query.trim().startsWith("[") ? {...this.target, pipeline: query} : {...this.target, filter: query, sort, projection};
+    const {query = "", collation, ...find} = Object.fromEntries(TABS[this.tab].inputs.map((name) => [name, this.parameters[name]]));
+    return {...this.target, collation, ...(query.trim().startsWith("[") ? {pipeline: query} : {filter: query, ...find})};
   }
 
   show(tab, parameters, trigger = {}) {
@@ -90,14 +95,14 @@ export class CollectionView {
     this.tab = next;
     this.parameters = parameters;
     for (const name of INPUTS) setText(this.form.elements[name], parameters[name] || "");
+    this.form.querySelector("details").open ||= Boolean(parameters.querySkip || parameters.queryLimit || parameters.collation);
     this.showInputs();
     this.drawTabs();
     this.load(trigger);
   }
 
   drawTabs() {
-    const applies = {files: this.isBucket, stages: Boolean(this.query().pipeline)};
-    replace(this.tabs, Object.entries(TABS).map(([name, {title}]) => (name === this.tab || (applies[name] ?? true)) && h("a",
+    replace(this.tabs, Object.entries(TABS).map(([name, {title}]) => (name !== "files" || this.isBucket) && h("a",
       {href: link(this.target, name, {...this.parameters, create: ""}), "aria-current": name === this.tab && "page"},
       name === "definition" && this.isView ? "Definition" : title)));
   }

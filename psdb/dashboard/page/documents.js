@@ -33,7 +33,7 @@ export async function documentsTab(view, signal, {mayWrite}) {
       {"aria-pressed": String(name === layout), onclick: () => view.change({view: name})}, text))),
     h("div", {class: "buttons"},
       !view.isView && [editButton("Insert", () => insertDocument(view)), editButton("Import", () => chooseFile(view.target, () => view.refresh()))],
-      view.query().pipeline ? saveViewButton(view) : session.mayEdit && !view.isView && documents.length > 0
+      view.query().pipeline ? saveViewButton(view) : session.mayEdit && !view.isView && documents.length > 0 && showsAllMatches(view)
         && [editButton("Update all", () => updateMany(view)), editButton("Delete all", () => deleteMany(view))],
       h("button", {disabled: !documents.length, onclick: () => download(view)}, "Download")));
   if (!documents.length) return [toolbar, empty(emptyReason(view, page))];
@@ -44,12 +44,14 @@ export async function documentsTab(view, signal, {mayWrite}) {
   return [toolbar, documents.map((item, at) => (layout === "json" ? json : tree)(item, actions(at), editor(at)))];
 }
 
+// A bulk change takes no skip or limit, so it would also reach documents that the results omit.
+const showsAllMatches = ({parameters}) => !Number(parameters.querySkip) && !Number(parameters.queryLimit);
 const isEditable = (view, key) => session.mayEdit && key !== null && !view.isView;
 
 function emptyReason(view, page) {
   if (!view.info.kind) return `The collection ${view.namespace} does not exist. Inserting or importing a document creates it.`;
   if (page.skip) return "No more documents.";
-  return view.parameters.query ? "No documents match." : "No documents.";
+  return view.parameters.query || !showsAllMatches(view) ? "No documents match." : "No documents.";
 }
 
 function pager(view, page, signal) {

@@ -30,10 +30,11 @@ export async function indexesTab(view, signal) {
   }
   const rows = indexes.map((index) => h("tr", {},
     h("td", {class: "path"}, index.name), h("td", {}, h("code", {}, index.keys)),
-    h("td", {}, index.properties.map((text) => h("span", {class: "badge"}, text))),
+    h("td", {}, index.shardKey && h("span", {class: "badge"}, "shard key"), index.properties.map((text) => h("span", {class: "badge"}, text))),
     h("td", {class: "n"}, bytes(index.bytes)),
-    h("td", {class: "n", "data-label": "uses"}, full(index.uses), index.since !== null && h("small", {}, ` since ${moment(index.since)}`)),
-    h("td", {class: "pinned"}, index.name !== "_id_" && [
+    h("td", {class: "n", "data-label": "uses"}, full(index.uses), index.since !== null && h("small", {}, ` since ${moment(index.since)}`),
+      index.shardKey && h("div", {}, h("small", {}, "also used by the balancer"))),
+    h("td", {class: "pinned"}, !index.required && [
       editButton(index.hidden ? "Unhide" : "Hide", () => hideIndex(view, index)), " ", editButton("Drop", () => dropIndex(view, index))])));
   return [
     suggested && !session.mayEdit && h("p", {class: "notice"}, "Suggested index: ", h("code", {}, suggested), `. ${READ_ONLY}`),

@@ -3,17 +3,18 @@
 import {callApi} from "./api.js";
 import {h} from "./dom.js";
 import {parseExtendedJson} from "./extended_json.js";
-import {full} from "./format.js";
+import {full, plural} from "./format.js";
 import {indexAdvice} from "./indexes.js";
 import {tree} from "./values.js";
 
 const METRICS = {returned: "returned", docs: "documents examined", keys: "index keys examined", ms: "ms"};
 
 export async function planTab(view, signal) {
-  const {advice, total, parts, plan} = await callApi("explain", view.query(), signal);
+  const {advice, total, orphans, parts, plan} = await callApi("explain", view.query(), signal);
   return [
     advice.map((item) => h("p", {class: "notice"}, indexAdvice(view.target.db, item))),
-    h("section", {class: "card steps", "aria-label": "Total"}, h("h2", {}, "Total"), metrics(total)),
+    h("section", {class: "card steps", "aria-label": "Total"}, h("h2", {}, "Total"), metrics(total),
+      orphans > 0 && h("p", {}, `The shards skipped ${plural(orphans, "orphaned document")}. Those are copies that a migration has left behind, and are deleted later.`)),
     parts.map((part) => h("section", {class: "card steps"}, part.name && h("h2", {}, part.name),
       parts.length > 1 && metrics(part), part.tree && h("ul", {}, stage(part.tree)))),
     h("details", {}, h("summary", {}, "Full explain output"), tree(parseExtendedJson(plan))),
@@ -25,7 +26,7 @@ function metrics(work) {
 }
 
 function stage(node) {
-  const work = Object.entries(METRICS).filter(([name]) => node[name] || (name === "returned" && node[name] === 0));
+  const work = Object.entries({...METRICS, orphans: "orphans skipped"}).filter(([name]) => node[name] || (name === "returned" && node[name] === 0));
   return h("li", {}, h("b", {class: node.problem ? "plan scan" : "plan"}, node.stage),
     h("small", {}, work.map(([name, label]) => `${full(node[name])} ${label}`).join(" · ")),
     h("small", {}, h("code", {}, node.detail)), node.inputs.length > 0 && h("ul", {}, node.inputs.map(stage)));

@@ -5,10 +5,13 @@ import {iconButton, openDialog, toast} from "./controls.js";
 import {empty, h, input, replace} from "./dom.js";
 
 const RECENT_MAX = 20;
+const LABELS = {sort: "sort", projection: "fields", querySkip: "skip", queryLimit: "limit", collation: "collation"};
+// A stored query may lack some options, which must not keep their current values.
+const BLANK = Object.fromEntries(Object.keys(LABELS).map((name) => [name, ""]));
 
 const keyOf = (view) => `psdb-queries:${JSON.stringify([session.user, view.namespace])}`;
 const load = (view) => ({recent: [], saved: [], ...JSON.parse(localStorage.getItem(keyOf(view)))});
-const textOf = ({query, sort, projection}) => [query || "{}", sort && `sort ${sort}`, projection && `fields ${projection}`].filter(Boolean).join("  ");
+const textOf = (entry) => [entry.query || "{}", ...Object.entries(LABELS).map(([name, label]) => entry[name] && `${label} ${entry[name]}`)].filter(Boolean).join("  ");
 
 function change(view, list, edit) {
   const stored = load(view);
@@ -36,7 +39,7 @@ export function showQueries(view) {
     },
   });
   const row = (list) => ({name, ...entry}, at) => h("li", {},
-    h("button", {type: "button", onclick: () => { form.parentNode.close(); view.change({...entry, skip: 0}); }}, name && h("b", {}, name), h("code", {}, textOf(entry))),
+    h("button", {type: "button", onclick: () => { form.parentNode.close(); view.change({...BLANK, ...entry, skip: 0}); }}, name && h("b", {}, name), h("code", {}, textOf(entry))),
     iconButton("Remove", () => { change(view, list, (all) => all.filter((_, other) => other !== at)); draw(); }));
 
   function draw() {

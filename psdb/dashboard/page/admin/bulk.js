@@ -11,8 +11,8 @@ import {inline} from "../values.js";
 
 const PREVIEW_DOCUMENTS = 3;
 
-const selection = (view) => ({...view.target, filter: view.query().filter.trim() || "{}"});
-const filterText = ({filter}) => h("p", {}, "Filter: ", h("code", {}, filter));
+const selection = (view) => ({...view.target, filter: view.query().filter.trim() || "{}", collation: view.query().collation});
+const filterText = ({filter, collation}) => h("p", {}, "Filter: ", h("code", {}, filter), Boolean(collation) && [", collation: ", h("code", {}, collation)]);
 
 /** Returns `[path, before, after]` for each value that differs. */
 function differences(before, after, path = []) {

@@ -76,12 +76,12 @@ function editView(view, {viewOn, pipeline}) {
 }
 
 export function saveViewButton(view) {
-  const {db, collection: viewOn, pipeline} = view.query();
+  const {db, collection: viewOn, pipeline, collation} = view.query();
   return session.mayEdit && editButton("Save as view", () => openDialog({
     title: `Create a view of ${view.namespace}`, action: "Create view",
     content: [input("Name", "collection", {required: true}), pipelineField(view, pipeline)],
     submit: async (values) => {
-      await callApi("createView", {db, viewOn, ...values});
+      await callApi("createView", {db, viewOn, collation, ...values});
       toast(`Created the view ${values.collection}.`);
       location.hash = link({db, collection: values.collection});
     },
