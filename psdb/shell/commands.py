@@ -35,11 +35,17 @@ Anything else is JavaScript, with the common part of mongosh's API. Tab lists th
   db            db.createUser(…), db.runCommand(…), db.getMongo().startSession()
   rs, sh        rs.status(), sh.status()
   values        ObjectId, ISODate, Long, Decimal128, UUID, BinData, Timestamp, EJSON
-  functions     print, printjson, load, sleep, quit, connect, passwordPrompt, process.env"""
+  functions     print, printjson, load, sleep, quit, connect, passwordPrompt, process.env, fs"""
 
 
 class UsageError(ValueError):
     """A shell command was used incorrectly."""
+
+
+class Notice(str):
+    """A line that is no result. A script prints it to stderr, where `jq` does not meet it."""
+
+    __slots__ = ()
 
 
 class Exit(BaseException):
@@ -139,13 +145,25 @@ def use(session: Session, text: str) -> Iterator[str]:
     session.bare_name = "" if "." in text or text == session.db else text
     namespace = f"{session.db}.{session.collection}"
     if not session.collection:
-        yield f"using the database {session.db}; choose a collection with: use NAME"
+        yield Notice(f"using the database {session.db}; choose a collection with: use NAME")
     elif session.bare_name and session.is_interactive:
         yield f"switched to db {text}; the commands insert, query and so on use {namespace}"
     else:
-        yield f"using {namespace}"
+        yield Notice(f"using {namespace}")
+        if session.bare_name and _has_collection(session, text):
+            yield Notice(
+                f"warning: db is now the database {text}, as in mongosh; "
+                f"for db to reach the collection {namespace}, write `use {namespace}`"
+            )
         if session.bare_name and text in session.client.list_database_names():
             sys.stderr.write(f"{text} is also a database; to switch to it, type `use {text}.`\n")
+
+
+def _has_collection(session: Session, name: str) -> bool:
+    try:
+        return name in session.collection_names(session.db)
+    except OperationFailure:  # the user may have no access to the previous database
+        return False
 
 
 def _names_database(session: Session, name: str) -> bool:
@@ -220,7 +238,7 @@ def query(session: Session, text: str) -> Iterator[str]:
     rows = session.documents.find(query_filter)
     yield from map(session.format, islice(rows, RESULTS_MAX))
     if next(rows, None) is not None:
-        yield f"… {session.documents.count_documents(query_filter) - RESULTS_MAX} more"
+        yield Notice(f"… {session.documents.count_documents(query_filter) - RESULTS_MAX} more")
 
 
 def update(session: Session, text: str) -> Iterator[str]:

@@ -23,6 +23,7 @@ from pymongo.write_concern import WriteConcern
 
 from psdb.shell import bulk_writes
 from psdb.shell.connection import Connection
+from psdb.shell.errors import UnsupportedError
 from psdb.tools.addresses import addresses_of
 from psdb_base.documents.values import Document
 
@@ -63,9 +64,12 @@ class Driver:
         if not address or not (address == "localhost" or set(address) & set(":/.")):
             # The script may mean either the default server or the shell's, so they must be one.
             if self._connections[0].addresses not in (["127.0.0.1:27017"], ["localhost:27017"]):
-                raise ValueError("give the address of the server, or use db.getMongo()")
+                raise UnsupportedError("give the address of the server, or use db.getMongo()")
             address = f"127.0.0.1/{address or ''}"
-        addresses = addresses_of(address)
+        try:
+            addresses = addresses_of(address)
+        except ValueError as error:  # mongosh has more schemes and options
+            raise UnsupportedError(str(error)) from None
         self._connections.append(Connection(addresses, addresses.login))
         return len(self._connections) - 1, addresses.database or "test"
 
@@ -109,7 +113,7 @@ class Driver:
         db, session = self._resolve(target)
         stages = [stage for stage in command.get("pipeline", ()) if isinstance(stage, Mapping)]
         if command.get("tailable") or any("$changeStream" in stage for stage in stages):
-            raise ValueError("psdb shell does not support tailable cursors; try mongosh")
+            raise UnsupportedError("psdb shell does not support tailable cursors; try mongosh")
         writes = any("$out" in stage or "$merge" in stage for stage in stages)
         if "find" in command or "pipeline" in command:
             command = _with_concern(db, session, command, "readConcern")

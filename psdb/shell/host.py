@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import getpass
+import math
 import os
 import sys
 import time
@@ -15,9 +16,10 @@ from pymongo.errors import ConnectionFailure, PyMongoError
 
 from psdb.cli.failures import describe
 from psdb.cli.messages import error_summary
-from psdb.shell import script
-from psdb.shell.commands import COMMANDS, Exit, Session, UsageError, format_json
+from psdb.shell import files, script
+from psdb.shell.commands import COMMANDS, Exit, Notice, Session, UsageError, format_json
 from psdb.shell.driver import Driver
+from psdb.shell.errors import NamedError, UnsupportedError
 from psdb.tools import dates
 from psdb_base import optional
 from psdb_base.documents.values import Document
@@ -28,6 +30,7 @@ _CALL_ERRORS: Final = (
     *_COMMAND_ERRORS,
     EOFError,
     LookupError,
+    NamedError,
     OSError,
     TypeError,
     script.ScriptError,
@@ -39,7 +42,18 @@ def _parse_decimal(text: str) -> Decimal128:
     try:
         return Decimal128(text)
     except ArithmeticError:
-        raise ValueError(f"{text} is not a number that Decimal128 holds exactly") from None
+        raise NamedError(
+            "BSONError", f"{text} is not a number that Decimal128 holds exactly"
+        ) from None
+
+
+def _time(convert: Callable[[Any], int], value: object) -> float:
+    try:
+        return float(convert(value))
+    except dates.InvalidDateError:
+        return math.nan
+    except ValueError as error:
+        raise UnsupportedError(str(error)) from None
 
 
 def _compare_text(first: str, second: str) -> int:
@@ -63,11 +77,18 @@ def _write_json(values: list[Any], is_indented: bool) -> None:
     _write("".join(f"{format_json(value, indent)}\n" for value in values))
 
 
-def _environment() -> dict[str, str]:
-    def legible(text: str) -> str:
-        return os.fsencode(text).decode(errors="replace")
+def _legible(text: str) -> str:
+    return os.fsencode(text).decode(errors="replace")
 
-    return {legible(name): legible(value) for name, value in os.environ.items()}
+
+def _environment() -> dict[str, str]:
+    return {_legible(name): _legible(value) for name, value in os.environ.items()}
+
+
+def _command_line() -> list[str]:
+    """Return `process.argv`, in which the arguments of the shell begin at index 2."""
+    arguments = sys.argv[2:] if sys.argv[1:2] == ["shell"] else sys.argv[1:]
+    return list(map(_legible, [sys.executable, sys.argv[0], *arguments]))
 
 
 def _quit(code: int | None) -> None:
@@ -75,19 +96,21 @@ def _quit(code: int | None) -> None:
 
 
 _FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
+    **files.CALLS,
     "ask_password": lambda: getpass.getpass("Enter password: "),
+    "command_line": _command_line,
     "compare_text": _compare_text,
     "environment": _environment,
     "format_decimal": lambda value: f"{value}",
-    "from_local_time": lambda time: float(dates.from_local(int(time))),
-    "parse_date": lambda text: float(dates.parse(text)),
+    "from_local_time": lambda time: _time(dates.from_local, int(time)),
+    "notify": lambda text: sys.stderr.write(f"{text}\n"),
+    "parse_date": lambda text: _time(dates.parse, text),
     "parse_decimal": _parse_decimal,
     "parse_iso_date": lambda text: float(dates.parse_iso(text)),
     "quit": _quit,
     "random_hex": lambda size: os.urandom(size).hex(),
     "read_script": lambda path: script.read_file(path)._asdict(),
     "sleep": lambda milliseconds: time.sleep(max(0, milliseconds) / 1000),
-    "warn": lambda message: sys.stderr.write(f"warning: {message}\n"),
     "write": _write,
     "write_json": _write_json,
 }
@@ -135,7 +158,8 @@ class Host:
         before, succeeded = self._session.script_db, True
         try:
             for line in COMMANDS[name](self._session, text):
-                _write(f"{line}\n")
+                is_aside = isinstance(line, Notice) and not self._session.is_interactive
+                (sys.stderr.write if is_aside else _write)(f"{line}\n")
         except _COMMAND_ERRORS as error:
             sys.stderr.write(f"{describe(error)}\n")
             self.has_failures, succeeded = True, False
@@ -146,6 +170,8 @@ class Host:
 
 def _script_error(error: Exception) -> Document:
     """Return the name, the message and the fields that an error has in mongosh."""
+    if isinstance(error, NamedError):
+        return {"name": error.name, "message": str(error), "fields": error.fields}
     if not isinstance(error, PyMongoError):
         return {
             "name": "Error",

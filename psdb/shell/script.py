@@ -23,18 +23,19 @@ from typing import Final, NamedTuple
 
 from psdb.shell import syntax
 from psdb.shell.commands import COMMANDS
+from psdb.shell.instrumentation import instrument
+from psdb.shell.tokens import REGEX, SPACE, STRING, skip_space
 from psdb.tools.notation import NotationError, Parser
 from psdb.tools.transfer.text_encoding import SAMPLE_BYTES, detect_encoding, encoding_label
 from psdb_base.possessive import any_number_of
 
-_SPACE: Final = re.compile(r"(?:\s+|//.*|/\*(?s:.*?)\*/)*")
 _OPERATOR: Final = r"(?:[-+*/%&|?!<>]*=|[.,?:]|&&|\|\|)"
 _ID_LIKE_CODE: Final = (
     r"(?:(?<=_doc)|(?<=read)|(?<=update)) +(?:[.:?][\w./-]+|\(\w+\)) *(?:[\n{]|$)"
 )
 _COMMAND: Final = re.compile(
     rf"({'|'.join(COMMANDS)})(?=[\s;]|$)"
-    rf"(?:(?={_ID_LIKE_CODE})|(?!(?>{_SPACE.pattern}){_OPERATOR}|[ \t]*(?:\(|[-+*/<>] )))"
+    rf"(?:(?={_ID_LIKE_CODE})|(?!(?>{SPACE.pattern}){_OPERATOR}|[ \t]*(?:\(|[-+*/<>] )))"
 )
 """The name of a command, unless an operator shows it to be a variable, as in `query = {}`."""
 _SHORT_COMMAND: Final = re.compile(
@@ -51,15 +52,11 @@ _BLOCK: Final = re.compile(r"\{|(?:async\s+)?function\b")
 _ASSIGNMENT: Final = re.compile(r"[\w$.]+(?:\[.*?\][\w$.]*)?\s*(?:\?\?|\|\|)?=(?![=>])")
 _RECEIVER: Final = re.compile(r"(?!db\b)[A-Za-z_$][\w$]*(?=\s*\.)")
 _CLOSING_LINE: Final = re.compile(r"\n[)\]}]")
-_IN_DOUBLE_QUOTES: Final = any_number_of(r'[^"\\\n]|\\.')
-_IN_SINGLE_QUOTES: Final = any_number_of(r"[^'\\\n]|\\.")
 _IN_TEMPLATE: Final = any_number_of(r"[^`\\]|\\(?s:.)")
-_IN_CLASS: Final = any_number_of(r"[^]\\\n]|\\.")
-_IN_REGEX: Final = any_number_of(rf"[^/\\[\n]|\\.|\[{_IN_CLASS}\]")
 _TOKEN: Final = re.compile(
-    rf""""{_IN_DOUBLE_QUOTES}"|'{_IN_SINGLE_QUOTES}'|`{_IN_TEMPLATE}`|//.*|/\*(?s:.*?)\*/"""
+    rf"""{STRING}|`{_IN_TEMPLATE}`|//.*|/\*(?s:.*?)\*/"""
     # A slash after an operand is a division, and any other begins a regular expression.
-    rf"|(?:(?<![\w)\]<])(?<![\w)\]] )|(?<=return ))/{_IN_REGEX}/"
+    rf"|(?:(?<![\w)\]<])(?<![\w)\]] )|(?<=return )){REGEX}"
     r"|[\w ,.:]+|\\.|(?s:.)"
 )
 """A literal or a comment, or else a piece of code that has at most one bracket."""
@@ -125,7 +122,7 @@ def translate(
     text = re.sub(r"\A#!.*", "", re.sub(r"\r\n?", "\n", text))
     parts: list[str] = []
     line, end = first_line, 0
-    while (start := _skip_space(text, end)) < len(text):
+    while (start := skip_space(text, end)) < len(text):
         newlines = text.count("\n", end, start)
         line += newlines
         if command := _COMMAND.match(text, start):
@@ -136,8 +133,8 @@ def translate(
         else:
             end = _statement_end(text, start)
             _check(name, line, text[start:end], outcome)
-            is_last = not is_part and _skip_space(text, end) == len(text)
-            code = _statement_code(text[start:end], is_last=is_last)
+            is_last = not is_part and skip_space(text, end) == len(text)
+            code = instrument(_statement_code(text[start:end], is_last=is_last))
         parts += ["\n" * newlines, f"__shell.at({line});{code};" if code != ";" else ""]
         line += text.count("\n", start, end)
         if command and command[1] in ("exit", "quit"):
@@ -156,11 +153,6 @@ def _check(name: str, first_line: int, code: str, outcome: str) -> None:
         if syntax.is_valid(re.sub(r"\bawait\b", "", code)):
             reason = "await works only in an async function, and the shell's methods need none"
         raise ScriptError(name, line, f"SyntaxError: {reason}; {outcome}")
-
-
-def _skip_space(text: str, position: int) -> int:
-    space = _SPACE.match(text, position)
-    return space.end() if space else position
 
 
 def _line_end(text: str, position: int) -> int:
@@ -196,7 +188,7 @@ def _command_code(name: str, text: str) -> str:
     if name not in ("exit", "quit", "use") and syntax.is_expression(expression):
         # The script may have a variable of this name, which only running it can show.
         padding = "\n" * (text.count("\n") - expression.count("\n"))
-        return f'"{name}" in globalThis ? __shell.value(({expression})) : {call}{padding}'
+        return f'__shell.has("{name}") ? __shell.value(({expression})) : {call}{padding}'
     return call + "\n" * text.count("\n")
 
 
@@ -228,7 +220,7 @@ def _possible_ends(text: str, start: int) -> Iterator[tuple[int, int]]:
     """Yield each place where the next token cannot continue a statement, and its offset."""
     for found in _POSSIBLE_END.finditer(text, start):
         end = found.end() if found[0] == ";" else found.start()
-        following = _skip_space(text, end)
+        following = skip_space(text, end)
         begins_line = "\n" in text[end:following] and _WORD.match(text, following)
         if found[0] == ";" or begins_line or following == len(text):
             if not _CLAUSE.match(text, following):

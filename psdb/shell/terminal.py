@@ -83,8 +83,11 @@ def line_editing(session: Session, engine: Engine) -> Iterator[None]:
     readline.set_history_length(_HISTORY_LINES)
     readline.set_completer_delims(" ")
     readline.set_completer(complete)
-    readline.parse_and_bind("tab: complete")
-    readline.parse_and_bind("set enable-bracketed-paste on")
+    if "libedit" in (readline.__doc__ or ""):  # as on macOS; it has its own syntax
+        readline.parse_and_bind("bind ^I rl_complete")
+    else:
+        readline.parse_and_bind("tab: complete")
+        readline.parse_and_bind("set enable-bracketed-paste on")
     try:
         yield
     finally:

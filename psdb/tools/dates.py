@@ -39,7 +39,7 @@ _ISO: Final = (
     r"(?P<year>\d{4})-?(?P<month>\d\d)-?(?P<day>\d\d)"
     rf"(?:[T ](?P<hour>\d\d)(?::?(?P<minute>[0-5]\d)(?::?{_SECONDS})?)?(?:Z|{_OFFSET})?)?"
 )
-_MONTH: Final = rf"(?P<month>{'|'.join(_MONTHS)})[a-z]*"
+_MONTH: Final = rf"(?P<month>{'|'.join(_MONTHS)})[a-z]*\.?"
 _YEAR: Final = r"(?P<year>[1-9]\d{3}|\d\d)"
 _ZONE_HOURS: Final = {
     "edt": -4, "est": -5, "cdt": -5, "cst": -6, "mdt": -6, "mst": -7, "pdt": -7, "pst": -8,
@@ -56,10 +56,14 @@ _INFORMAL: Final = tuple(
         rf"{_MONTH} +(?P<day>\d\d?),? {_YEAR}(?:{_CLOCK})?",
         rf"{_MONTH} +(?P<day>\d\d?){_CLOCK} (?P<year>[1-9]\d\d\d)",
         rf"(?P<day>\d\d?)[- ]{_MONTH},?[- ]{_YEAR}(?:{_CLOCK})?",
-        rf"(?P<year>[1-9]\d\d\d)[-/](?P<month>\d\d?)[-/](?P<day>\d\d?)(?:{_CLOCK})?",
-        rf"(?P<month>\d\d?)[-/](?P<day>\d\d?)[-/]{_YEAR}(?:{_CLOCK})?",
+        rf"(?P<year>[1-9]\d\d\d)[-/.](?P<month>\d\d?)[-/.](?P<day>\d\d?)(?:{_CLOCK})?",
+        rf"(?P<month>\d\d?)[-/.](?P<day>\d\d?)[-/.]{_YEAR}(?:{_CLOCK})?",
     )
 )
+
+
+class InvalidDateError(ValueError):
+    """The text is certainly no date in mongosh either."""
 
 
 def utc(year: int, month: int = 0, day: int = 1, *clock: int) -> int:
@@ -95,8 +99,8 @@ def parse_iso(text: str) -> int:
     raise _unreadable(text)
 
 
-def _unreadable(text: str) -> ValueError:
-    return ValueError(f'cannot read the date "{text}"; write it as "2026-01-31T12:00:00Z"')
+def _unreadable(text: str, kind: type[ValueError] = ValueError) -> ValueError:
+    return kind(f'cannot read the date "{text}"; write it as "2026-01-31T12:00:00Z"')
 
 
 def _time_of(found: re.Match[str]) -> int:
@@ -109,7 +113,9 @@ def _time_of(found: re.Match[str]) -> int:
     fraction = int(parts.get("fraction", "").ljust(3, "0")[:3])
     hour_max = 12 if "half" in parts else 23 if minute or second or fraction else 24
     if not (0 <= month < 12 and 1 <= day <= 31 and hour <= hour_max):
-        raise _unreadable(found.string)
+        # mongosh may read the numbers in another order, unless only one of them can be the year.
+        is_certain = year > 31 or parts["year"] == "0000"
+        raise _unreadable(found.string, InvalidDateError if is_certain else ValueError)
     if len(parts["year"]) == 2:
         year += 2000 if year < 50 else 1900
     if "half" in parts:

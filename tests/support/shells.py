@@ -5,10 +5,18 @@ from __future__ import annotations
 import subprocess
 import sys
 import time
+from contextlib import suppress
 
 from bson import ObjectId
 from bson.datetime_ms import DatetimeMS
 from pymongo import MongoClient
+
+from psdb.shell.commands import Exit, Session
+from psdb.shell.connection import Connection
+from psdb.shell.engine import Engine
+from psdb.shell.host import Host
+from psdb.shell.script import translate
+from psdb.tools.addresses import addresses_of
 
 SHELL = (sys.executable, "-m", "psdb", "shell")
 
@@ -18,6 +26,25 @@ def shell(*words, text="", **options):
     return subprocess.run(
         command, input=text, capture_output=True, text=True, timeout=120, **options
     )
+
+
+class Shell:
+    """A shell in this process. Its current collection, `c`, has one document."""
+
+    def __init__(self, uri):
+        self.session = Session([Connection(addresses_of(uri), {})], "scripted", "c")
+        self.engine = Engine(Host(self.session).answer)
+        self.db = self.session.client.scripted
+        self.db.c.insert_one({"_id": 1})
+
+    def run(self, text, *, as_file=False):
+        with suppress(Exit):
+            self.engine.run(translate("stdin", text), "lines", shows_each=not as_file)
+
+    def close(self):
+        self.engine.close()
+        self.db.command("dropDatabase")
+        self.session.close()
 
 
 def contents(uri):

@@ -2,7 +2,7 @@
 
 const host = require("host");
 const { documentOf, nameOf, optionsOf, refuseOptions } = require("arguments");
-const { unsupported } = require("errors");
+const { unsupported } = require("refusals");
 
 function change(db, { passwordDigestor = "server", ...command }, writeConcern) {
   if (passwordDigestor !== "server") throw unsupported("passwords that the client digests");

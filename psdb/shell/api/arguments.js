@@ -1,7 +1,8 @@
 // Checks and conversions of the arguments that several methods share.
 
 const { entriesOf } = require("encoder");
-const { invalid, unsupported } = require("errors");
+const { invalid } = require("errors");
+const { refusal, unsupported } = require("refusals");
 const { BsonValue, ObjectId } = require("types");
 
 const DIRECTIONS = { 1: 1, asc: 1, ascending: 1, "-1": -1, desc: -1, descending: -1 };
@@ -17,7 +18,10 @@ const CONCERN_FIELDS = {
 function documentOf(value, meaning) {
   const isPlain = Object.prototype.toString.call(value) === "[object Object]";
   if (value instanceof Map || (isPlain && !(value instanceof BsonValue))) return value;
-  throw invalid(`${meaning} must be a document, such as {a: 1}`);
+  // mongosh accepts some other objects.
+  throw (Object(value) === value ? refusal : invalid)(
+    `${meaning} must be a document, such as {a: 1}`,
+  );
 }
 
 const optionalFilter = (value) =>

@@ -3,22 +3,23 @@
 const { documentOf, nameOf, optionalFilter, optionsOf, verbosityOf } = require("arguments");
 const { Cursor, aggregate } = require("cursor");
 const { entriesOf } = require("encoder");
-const { invalid, isProbe, refusingOthers, unsupported } = require("errors");
-const { withJsonLines } = require("output");
+const { invalid } = require("errors");
+const { isProbe, refusal, refusingMissing, refusingOthers, unsupported } = require("refusals");
 const writes = require("writes");
 
 function updateResult({ acknowledged, matchedCount, modifiedCount, upsertedCount, upsertedIds }) {
   const insertedId = upsertedIds[0] ?? null;
-  return withJsonLines({ acknowledged, insertedId, matchedCount, modifiedCount, upsertedCount }, [
-    { matchedCount, modifiedCount, ...(upsertedCount && { upsertedId: insertedId }) },
-  ]);
+  return writes.writeResult(
+    { acknowledged, insertedId, matchedCount, modifiedCount, upsertedCount },
+    [{ matchedCount, modifiedCount, ...(upsertedCount && { upsertedId: insertedId }) }],
+  );
 }
 
 const deleteResult = ({ acknowledged, deletedCount }) =>
-  withJsonLines({ acknowledged, deletedCount }, [{ deletedCount }]);
+  writes.writeResult({ acknowledged, deletedCount }, [{ deletedCount }]);
 
 const insertResult = ({ acknowledged, insertedIds: { 0: insertedId } }) =>
-  withJsonLines({ acknowledged, insertedId }, [{ insertedId }]);
+  writes.writeResult({ acknowledged, insertedId }, [{ insertedId }]);
 
 // The methods that can also be explained. With a verbosity, each only returns its plan.
 class Explainable {
@@ -95,7 +96,7 @@ class Explainable {
   update(filter, update, options) {
     if (typeof options === "boolean") {
       // mongosh ignores these flags, and updates one document
-      throw invalid("update() takes its flags as {upsert: true, multi: true}, also in mongosh");
+      throw refusal("update() takes its flags as {upsert: true, multi: true}, also in mongosh");
     }
     const { multi, ...rest } = optionsOf(options);
     return multi ? this.updateMany(filter, update, rest) : this.updateOne(filter, update, rest);
@@ -196,7 +197,7 @@ class Collection extends Explainable {
     const operations = Array.from(documents, writes.insertOfCopy);
     const { acknowledged, insertedIds } = this.bulkWrite(operations, options);
     const line = { insertedIds: Object.values(insertedIds) };
-    return withJsonLines({ acknowledged, insertedIds }, [line]);
+    return writes.writeResult({ acknowledged, insertedIds }, [line]);
   }
 
   insert(documents, options) {
@@ -266,6 +267,35 @@ class Collection extends Explainable {
     return this._setHidden(index, false);
   }
 
+  // The name and the type may be omitted, or all three be given as the fields of one document.
+  createSearchIndex(...parts) {
+    const [name, type] = parts.filter((part) => typeof part === "string");
+    const definition = documentOf(parts.at(-1), "the definition");
+    const index = definition.definition ? definition : { definition };
+    const indexes = [{ name: "default", ...optionsOf({ name, type }), ...index }];
+    return this.runCommand("createSearchIndexes", { indexes }).indexesCreated[0].name;
+  }
+
+  getSearchIndexes(name, options) {
+    if (typeof name === "object") [name, options] = [undefined, name];
+    return this.aggregate([{ $listSearchIndexes: optionsOf({ name }) }], options).toArray();
+  }
+
+  // Sharding
+
+  analyzeShardKey(key, options) {
+    return this._db.adminCommand({ analyzeShardKey: this.getFullName(), key, ...options });
+  }
+  checkMetadataConsistency(options) {
+    return new Cursor(this._db, { checkMetadataConsistency: this._name, ...options });
+  }
+  configureQueryAnalyzer(options) {
+    return this._db.adminCommand({ configureQueryAnalyzer: this.getFullName(), ...options });
+  }
+  getShardDistribution() {
+    return require("sharding").distributionOf(this);
+  }
+
   // Administration
 
   drop(options) {
@@ -305,9 +335,10 @@ class Collection extends Explainable {
     return this.stats().totalSize;
   }
 }
+refusingMissing("collection", Collection.prototype);
 
 // Any unknown property names a collection, as in `db.fs.files`. If a program calls that name,
-// it may be a method that only mongosh has. Such a collection is callable, so that it can say so:
+// it may be a method that a later mongosh has. Such a collection is callable, so that it can say so:
 // QuickJS would report only "not a function".
 const calledNames = new Set();
 

@@ -2,10 +2,11 @@
 
 const host = require("host");
 const { optionsOf, sortOf, verbosityOf } = require("arguments");
-const { invalid, refusingOthers } = require("errors");
+const { invalid } = require("errors");
 const { inspect } = require("inspect");
 const { inspectCursor, withJsonLines } = require("output");
 const { settle } = require("promises");
+const { refusal, refusingOthers } = require("refusals");
 
 const STAGES = { limit: "$limit", projection: "$project", skip: "$skip", sort: "$sort" };
 const COUNT_OPTION = /^(collation|hint|limit|maxTimeMS|readConcern|readPreference|session|skip)$/;
@@ -178,7 +179,7 @@ class Cursor {
     return this.explain(this._verbosity);
   }
   toBSON() {
-    throw invalid("a cursor is not a value; call toArray() first");
+    throw refusal("a cursor is not a value; call toArray() first");
   }
   toJSON() {
     return this.toBSON();

@@ -4,9 +4,10 @@ const host = require("host");
 const { documentOf, nameOf, optionsOf } = require("arguments");
 const { collectionOf } = require("collection");
 const { Cursor, aggregate } = require("cursor");
-const { invalid, isProbe, namedError } = require("errors");
+const { invalid, namedError } = require("errors");
 const { withJsonLines } = require("output");
 const { catchUp } = require("promises");
+const { isProbe, refusingMissing } = require("refusals");
 
 class Database {
   constructor(mongo, name, session) {
@@ -39,7 +40,12 @@ class Database {
     const reply = this._send("run_command", command, { concern });
     const { $clusterTime, operationTime, ...brief } = reply;
     const failure = reply.writeConcernError;
-    if (failure) throw namedError("MongoWriteConcernError", failure.errmsg, failure);
+    if (failure)
+      throw namedError("MongoWriteConcernError", failure.errmsg, {
+        ...failure,
+        errorResponse: { ...failure, ...reply },
+        result: reply,
+      });
     return withJsonLines(reply, [brief]);
   }
 
@@ -131,6 +137,16 @@ class Database {
     );
   }
 
+  setLogLevel(verbosity, component) {
+    const nest = (inner, name) => ({ [name]: inner });
+    const logComponentVerbosity = (component?.split(".") ?? []).reduceRight(nest, { verbosity });
+    return this.adminCommand({ setParameter: 1, logComponentVerbosity });
+  }
+
+  checkMetadataConsistency(options) {
+    return new Cursor(this, { checkMetadataConsistency: 1, ...options });
+  }
+
   stats(options) {
     return this.runCommand("dbStats", typeof options === "number" ? { scale: options } : options);
   }
@@ -177,5 +193,6 @@ class Database {
   }
 }
 Object.assign(Database.prototype, require("accounts"));
+refusingMissing("db", Database.prototype);
 
 exports.Database = Database;

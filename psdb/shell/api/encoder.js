@@ -2,6 +2,7 @@
 
 const { storedPatterns } = require("decoder");
 const { warn } = require("errors");
+const { refusal } = require("refusals");
 const { toBinaryString, toUtf8 } = require("text");
 const { BSONRegExp, Binary, BsonValue, Code, Long } = require("types");
 
@@ -81,13 +82,13 @@ function element(value, depth) {
   if (value == null) return [0x0a, ""];
   if (value instanceof BsonValue) return ENCODERS[value._bsontype](value, depth);
   if (value instanceof Date) {
-    if (isNaN(value)) throw new RangeError("an invalid date cannot be sent to the server");
+    if (isNaN(value)) throw refusal("an invalid date cannot be sent to the server");
     return [0x09, int64(Long.fromNumber(value.getTime()))];
   }
   const converted = toBsonValue(value);
   if (converted !== value) return element(converted, depth);
   if (typeof value === "symbol" || value instanceof Promise) {
-    throw new TypeError(`${String(value)} cannot be sent to the server`);
+    throw refusal(`${String(value)} cannot be sent to the server`);
   }
   return [Array.isArray(value) ? 0x04 : 0x03, encode(value, depth)];
 }

@@ -1,44 +1,25 @@
-// Errors with mongosh's names, and the refusal of what only mongosh has.
+// Errors with mongosh's names, and warnings.
 
 function namedError(name, message, fields = {}) {
   const error = Object.assign(new Error(message), fields);
-  return Object.defineProperties(error, {
-    name: { value: name, writable: true },
-    hasErrorLabel: { value: (label) => Boolean(fields.errorLabels?.includes(label)) },
-  });
+  Object.defineProperty(error, "name", { value: name, writable: true });
+  if (name === "BSONError") error.bsonError = true;
+  if (!/^Mongo[A-Z]/.test(name)) return error;
+  error.errmsg ??= message;
+  error.errorLabels ??= [];
+  const hasErrorLabel = { value: (label) => error.errorLabels.includes(label) };
+  Object.defineProperties(error, { hasErrorLabel });
+  return require("refusals").refusingMissing("MongoError", error);
 }
 
-const invalid = (message) => namedError("MongoshInvalidInputError", message);
-
-function unsupported(feature) {
-  return namedError("UnsupportedError", `psdb shell does not support ${feature}; try mongosh`);
-}
+const invalid = (message) =>
+  namedError("MongoshInvalidInputError", message, { code: "COMMON-10001", scope: "COMMON" });
 
 const warnings = new Set();
 
 function warn(message) {
-  if (!warnings.has(message)) require("host").call("warn", { message });
+  if (!warnings.has(message)) require("host").call("notify", { text: `warning: ${message}` });
   warnings.add(message);
 }
 
-// Return whether a property is internal, or one that generic code looks for on any object.
-const isProbe = (name) => typeof name === "symbol" || /^(_|(then|toBSON|toJSON)$)/.test(name);
-
-// Make an object throw for each property that it lacks, instead of yielding `undefined`.
-function refusingOthers(label, object) {
-  return Object.setPrototypeOf(
-    object,
-    new Proxy(
-      {},
-      {
-        get(target, name, receiver) {
-          const isOrdinary = name in target || isProbe(name) || /^(\d+|length)$/.test(name);
-          if (isOrdinary) return Reflect.get(target, name, receiver);
-          throw unsupported(`${label}.${name}`);
-        },
-      },
-    ),
-  );
-}
-
-Object.assign(exports, { invalid, isProbe, namedError, refusingOthers, unsupported, warn });
+Object.assign(exports, { invalid, namedError, warn });

@@ -1,7 +1,7 @@
 // The methods that depend on a locale. QuickJS has none, and would ignore their arguments.
 
 const host = require("host");
-const { unsupported } = require("errors");
+const { unsupported } = require("refusals");
 
 function checkDefaults(name, locale = "en-US", options = undefined) {
   if (locale !== "en-US" || options) throw unsupported(`the arguments of ${name}()`);

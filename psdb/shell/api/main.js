@@ -9,8 +9,11 @@ const { inspect, toText } = require("inspect");
 const { Mongo } = require("mongo");
 const output = require("output");
 const promises = require("promises");
+const { typeOf } = require("refusals");
+const { noteRegExpReads } = require("regexps");
 require("globals");
 require("locales");
+require("sorting");
 
 const globalEval = eval;
 Error.stackTraceLimit = 50;
@@ -48,11 +51,12 @@ globalThis.use = (name) => {
 // QuickJS gives all code the same file name. Each program therefore gets its own range of line
 // numbers, which begins after those of the shell's modules.
 const programs = [];
-let nextLine = 1000;
+const MODULE_LINES = 1000;
+let nextLine = MODULE_LINES;
 let running;
 
-const ASYNC_NAME = /(?<=\basync function )[\w$]+|\b\w+(?=\s*=\s*async\b)/g;
-const asyncNames = new Set();
+// Return whether a script, and not a module, has called the function that calls this one.
+const isScriptCaller = () => parseInt(new Error().stack.split("<input>:")[3]) > MODULE_LINES;
 
 function evaluate({ name, code, first_line: firstLine, path }, display, showsEach) {
   const outer = running;
@@ -60,7 +64,7 @@ function evaluate({ name, code, first_line: firstLine, path }, display, showsEac
   running = { name, display, showsEach, firstLine, offset: nextLine, line: firstLine };
   programs.push(running);
   noteCalls(code);
-  if (code.includes("async")) code.match(ASYNC_NAME)?.forEach((one) => asyncNames.add(one));
+  noteRegExpReads(code, isScriptCaller);
   nextLine += code.split("\n").length;
   if (path) Object.assign(globalThis, { __dirname: path[0], __filename: path[1] });
   try {
@@ -72,22 +76,37 @@ function evaluate({ name, code, first_line: firstLine, path }, display, showsEac
 }
 
 globalThis.load = (path) => {
-  promises.watch(evaluate(host.call("read_script", { path: String(path) }), "none", false));
+  evaluate(host.call("read_script", { path: String(path) }), "none", false);
   return true;
 };
 
-// The functions that `script.py` inserts calls of.
+// The text of a function omits what `instrumentation.py` has inserted.
+const { toString } = Function.prototype;
+Function.prototype.toString = function () {
+  return toString
+    .call(this)
+    .replace(/(?:^(?=\(\.\.\.__arguments)| \/\*<psdb\*\/).*?(?:\/\*psdb>\*\/|$)/g, "");
+};
+
+// The functions that a translated script calls.
 Object.defineProperty(globalThis, "__shell", {
   value: {
+    has: (name) => Object.hasOwn(globalThis, name),
+    task: (callee, parts) => promises.runTask(() => callee(...parts)),
+    typeOf,
+
     at(line) {
       running.line = line;
-      for (const name of asyncNames) globalThis[name] &&= promises.watching(globalThis[name]);
     },
 
     // Showing a cursor takes its first documents, which a later statement would then miss.
     value(value, isKept) {
-      if (!running.showsEach) return promises.watch(value);
+      if (!running.showsEach) return value;
       if (value instanceof Cursor && isKept?.(value)) return undefined;
+      // The name of an assigned database or collection is not JSON.
+      if (running.display === "lines" && value?._inspect && isKept?.(value)) {
+        return void host.call("notify", { text: toText(value) });
+      }
       output.show(promises.settle(value), running.display);
       return promises.catchUp(Infinity);
     },
@@ -121,7 +140,8 @@ function describe(error) {
 }
 
 // End the script: the host refuses all later calls.
-exports.fail = (error) => host.exchange({ failure: { ...locate(error), message: describe(error) } });
+exports.fail = (error) =>
+  host.exchange({ failure: { ...locate(error), message: describe(error) } });
 
 function run({ program, display, showsEach }) {
   running = undefined;

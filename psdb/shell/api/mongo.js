@@ -3,8 +3,8 @@
 const host = require("host");
 const { optionsOf, refuseOptions } = require("arguments");
 const { Database } = require("database");
-const { refusingOthers } = require("errors");
 const { catchUp, settle } = require("promises");
+const { refusingOthers } = require("refusals");
 
 const RETRY_MILLISECONDS = 120_000; // as the drivers' specification requires
 

@@ -2,8 +2,10 @@
 
 const host = require("host");
 const { inspect, toText } = require("inspect");
+const { expecting } = require("refusals");
 
 const PAGE_DOCUMENTS = 20;
+const MORE_RESULTS = "Type `it` for more, or add .toArray() for all";
 
 // For some results, the values that a piped script prints instead, one on each line.
 const jsonLines = new WeakMap();
@@ -34,12 +36,16 @@ function inspectCursor(cursor) {
 function showJsonLines(value) {
   if (value instanceof require("cursor").Cursor) {
     host.call("write_json", { values: nextPage(value), is_indented: value._isPretty });
-    if (unfinishedCursor) print("Type `it` for more, or add .toArray() for all");
+    if (unfinishedCursor) host.call("notify", { text: MORE_RESULTS });
   } else if (typeof value === "function" || typeof value?._inspect === "function") {
     print(value);
   } else {
     try {
-      host.call("write_json", { values: jsonLines.get(value) ?? [value], is_indented: false });
+      const values = jsonLines.get(value) ?? [value];
+      expecting(
+        () => true,
+        () => host.call("write_json", { values, is_indented: false }),
+      );
     } catch {
       // a value without a BSON form must not end the script
       print(value);

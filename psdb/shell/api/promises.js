@@ -4,18 +4,16 @@
 // Each therefore calls `catchUp` first. Otherwise `copy(); sleep(500); db.c.drop()` would drop the
 // collection before an asynchronous `copy` has continued, or after it has failed.
 //
-// The binding of QuickJS does not report unhandled rejections. The shell therefore watches the
-// promises that it can see: those of top-level statements and functions, `then`, timers, and the
-// callbacks of `forEach` and `map`.
+// The binding of QuickJS does not report unhandled rejections. The shell therefore watches each
+// promise from its creation: by the constructor, by `then`, or by the call of an async function,
+// which `instrumentation.py` makes a task.
 
 const host = require("host");
 
-const AsyncFunction = (async () => {}).constructor;
 const { then } = Promise.prototype;
 const timers = new Set();
 const rejections = new Map();
 const handled = new WeakSet();
-const wrappers = new WeakSet();
 let isInTask = false;
 
 // `await` and `then` both read this property, which is the only sign that a promise has a handler.
@@ -27,7 +25,8 @@ Object.defineProperty(Promise.prototype, "constructor", {
 });
 
 function watch(value) {
-  if (value instanceof Promise && !handled.has(value)) {
+  // Watching an instance of a subclass would construct another one, without end.
+  if (value?.__proto__ === Promise.prototype && !handled.has(value)) {
     then.call(value, undefined, (error) => rejections.set(value, error));
     handled.delete(value);
   }
@@ -45,26 +44,13 @@ function runTask(task) {
   }
 }
 
-// Make each call of an async function a task. Any other value is returned as it is.
-function watching(callback) {
-  if (!(callback instanceof AsyncFunction) || wrappers.has(callback)) return callback;
-  const wrapper = new Proxy(callback, {
-    apply: (...call) => runTask(() => Reflect.apply(...call)),
-  });
-  wrappers.add(wrapper);
-  return wrapper;
-}
-
 Promise.prototype.then = function (onResult, onError) {
   return watch(then.call(this, onResult, onError));
 };
 
-for (const name of ["forEach", "map"]) {
-  const method = Array.prototype[name];
-  Array.prototype[name] = function (visit, self) {
-    return method.call(this, watching(visit), self);
-  };
-}
+// Static methods, such as `Promise.all`, also construct their results through this proxy.
+exports.Promise = new Proxy(Promise, { construct: (...call) => watch(Reflect.construct(...call)) });
+exports.queueMicrotask = (callback) => void Promise.resolve().then(() => callback());
 
 // Run one job, or one timer that is due by the deadline, and return whether there was any.
 function step(deadline = Infinity) {
@@ -124,4 +110,4 @@ exports.abandon = () => {
   rejections.clear();
 };
 
-Object.assign(exports, { catchUp, watch, watching });
+Object.assign(exports, { catchUp, runTask });

@@ -1,8 +1,9 @@
 // `rs`: the helpers for the replica set of the current connection.
 
 const { documentOf, optionsOf } = require("arguments");
-const { invalid, refusingOthers } = require("errors");
+const { invalid } = require("errors");
 const { print } = require("output");
+const { refusingOthers } = require("refusals");
 
 const rs = refusingOthers("rs", {
   conf: () => db.adminCommand("replSetGetConfig").config,
@@ -43,6 +44,23 @@ const rs = refusingOthers("rs", {
     const members = config.members.filter((one) => one.host !== host);
     if (members.length === config.members.length) throw invalid(`${host} is not a member`);
     return rs.reconfig({ ...config, members });
+  },
+
+  printReplicationInfo() {
+    const oplog = db.getSiblingDB("local").getCollection("oplog.rs");
+    const timeAt = ($natural) => oplog.findOne({}, { ts: 1 }, { sort: { $natural } })?.ts.t;
+    const [first, last] = [timeAt(1), timeAt(-1)];
+    if (first === undefined) throw invalid("the server has no oplog");
+    const { size, maxSize } = oplog.stats();
+    const hours = Math.round((last - first) / 36) / 100;
+    return {
+      "actual oplog size": `${Math.max(size, maxSize) / 2 ** 20} MB`,
+      "configured oplog size": `${maxSize / 2 ** 20} MB`,
+      "log length start to end": `${last - first} secs (${hours} hrs)`,
+      "oplog first event time": String(new Date(first * 1000)),
+      "oplog last event time": String(new Date(last * 1000)),
+      now: Date(),
+    };
   },
 
   printSecondaryReplicationInfo() {

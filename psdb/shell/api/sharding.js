@@ -1,7 +1,8 @@
 // `sh`: the helpers for the sharded cluster of the current connection.
 
 const { optionsOf } = require("arguments");
-const { invalid, refusingOthers } = require("errors");
+const { invalid } = require("errors");
+const { refusingOthers } = require("refusals");
 
 const config = () => db.getSiblingDB("config");
 const run = (command, options) => db.adminCommand({ ...command, ...optionsOf(options) });
@@ -23,6 +24,49 @@ function describeCollection({ _id: ns, uuid, key, unique, noBalance }) {
   const tags = config().tags.find({ ns }, { _id: 0, tag: 1, min: 1, max: 1 }).toArray();
   return [ns, { shardKey: key, unique, balancing: !noBalance, chunkMetadata, tags }];
 }
+
+const truncated = (number) => Math.floor(number * 100) / 100;
+const ratio = (part, whole) => (whole ? part / whole : 0);
+
+function sizeText(bytes) {
+  if (bytes < 2 ** 10) return `${Math.floor(bytes)}B`;
+  if (bytes < 2 ** 20) return `${Math.floor(bytes / 2 ** 10)}KiB`;
+  return bytes < 2 ** 30 ? `${truncated(bytes / 2 ** 20)}MiB` : `${truncated(bytes / 2 ** 30)}GiB`;
+}
+
+// The result of `getShardDistribution`, without the orphaned documents that migrations have left.
+exports.distributionOf = (collection) => {
+  const catalog = collection.getDB().getSiblingDB("config");
+  const entry = catalog.collections.findOne({ _id: collection.getFullName() });
+  if (!entry) throw invalid(`Collection ${collection.getName()} is not sharded`);
+  const parts = collection
+    .aggregate([{ $collStats: { storageStats: {} } }])
+    .toArray()
+    .map(({ shard, storageStats: { size, count = 0, avgObjSize = 0, numOrphanDocs = 0 } }) => ({
+      shard,
+      size: size - numOrphanDocs * avgObjSize,
+      docs: count - numOrphanDocs,
+      chunks: catalog.chunks.countDocuments({ uuid: entry.uuid, shard }),
+    }));
+  const total = (field) => parts.reduce((sum, part) => sum + part[field], 0);
+  const result = {};
+  const Totals = { data: sizeText(total("size")), docs: total("docs"), chunks: total("chunks") };
+  for (const { shard, size, docs, chunks } of parts) {
+    result[`Shard ${shard} at ${catalog.shards.findOne({ _id: shard })?.host}`] = {
+      data: sizeText(size),
+      docs,
+      chunks,
+      "estimated data per chunk": sizeText(ratio(size, chunks)),
+      "estimated docs per chunk": Math.floor(ratio(docs, chunks)),
+    };
+    Totals[`Shard ${shard}`] = [
+      `${truncated(100 * ratio(size, total("size")))} % data`,
+      `${truncated(100 * ratio(docs, total("docs")))} % docs in cluster`,
+      `${sizeText(ratio(size, docs))} avg obj size on shard`,
+    ];
+  }
+  return { ...result, Totals };
+};
 
 const sh = refusingOthers("sh", {
   addShard: (address) => run({ addShard: address }),

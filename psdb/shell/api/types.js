@@ -4,8 +4,9 @@
 // MongoDB's server follows its legacy shell: there, `String(id)` is `ObjectId("…")`.
 
 const host = require("host");
-const { unsupported } = require("errors");
-const { fromUtf8, toBinaryString } = require("text");
+const { Buffer, bytesOf } = require("buffers");
+const { namedError } = require("errors");
+const { refusingMissing, unsupported } = require("refusals");
 
 class BsonValue {
   get _bsontype() {
@@ -25,7 +26,9 @@ class ObjectId extends BsonValue {
     super();
     value ??= Date.now() / 1000;
     if (typeof value === "number") value = ObjectId.#generate(value);
-    if (!ObjectId.isValid(value)) throw new TypeError("an ObjectId needs 24 hexadecimal digits");
+    if (value instanceof Uint8Array) value = value.toHex();
+    if (!ObjectId.isValid(value))
+      throw namedError("BSONError", "an ObjectId needs 24 hexadecimal digits");
     this._hex = String(value).toLowerCase();
   }
 
@@ -36,6 +39,7 @@ class ObjectId extends BsonValue {
   }
 
   static isValid(value) {
+    if (value instanceof Uint8Array) return value.length === 12;
     return typeof value === "string" ? /^[\da-fA-F]{24}$/.test(value) : value instanceof ObjectId;
   }
   static createFromHexString(text) {
@@ -45,6 +49,9 @@ class ObjectId extends BsonValue {
     return new ObjectId(toHex(seconds >>> 0, 8).padEnd(24, "0"));
   }
 
+  get id() {
+    return new Buffer(bytesOf(this._hex, "hex"));
+  }
   equals(other) {
     return ObjectId.isValid(other) && String(other).toLowerCase() === this._hex;
   }
@@ -92,8 +99,21 @@ const exact = (value) => Long.fromValue(value).toBigInt();
 
 // As in mongosh, there is no `valueOf`, so `Long(5) + 1` is "51", and `Long(5) * 2` is 10.
 class Long extends BsonValue {
-  constructor(low = 0, high = 0) {
+  static MAX_VALUE = new Long(2n ** 63n - 1n);
+  static MIN_VALUE = new Long(-(2n ** 63n));
+  static NEG_ONE = new Long(-1n);
+  static ONE = new Long(1n);
+  static ZERO = new Long(0n);
+
+  constructor(low = 0, high = undefined, isUnsigned = false) {
     super();
+    if (isUnsigned || high === true) throw unsupported("an unsigned Long");
+    if (typeof low === "string" && !/^[-+]?\d+$/.test(low.trim())) {
+      throw unsupported(`the text "${low}" as a Long`);
+    }
+    // mongosh takes a single number for the lower 32 bits, so that its `Long(-5)` is 4294967291.
+    const isNumber = typeof low === "number" || low instanceof BsonValue;
+    if (isNumber && high === undefined) low = exact(low);
     if (typeof low === "string" || typeof low === "bigint") {
       [low, high] = [BigInt(low), BigInt(low) >> 32n].map((n) => Number(BigInt.asIntN(32, n)));
     }
@@ -105,8 +125,8 @@ class Long extends BsonValue {
   static fromBigInt(value) {
     return new Long(value);
   }
-  static fromBits(low, high) {
-    return new Long(low, high);
+  static fromBits(low, high, isUnsigned) {
+    return new Long(low, high ?? 0, isUnsigned);
   }
   static fromInt(value) {
     return new Long(BigInt(value | 0));
@@ -203,7 +223,9 @@ class Decimal128 extends BsonValue {
   constructor(value) {
     super();
     const isEncoded = value instanceof Uint8Array;
-    this.bytes = isEncoded ? value : host.call("parse_decimal", { text: String(value) }).bytes;
+    this.bytes = isEncoded
+      ? new Buffer(value)
+      : host.call("parse_decimal", { text: String(value) }).bytes;
   }
 
   static fromString(text) {
@@ -219,20 +241,32 @@ class Decimal128 extends BsonValue {
 }
 
 class Binary extends BsonValue {
+  static SUBTYPE_DEFAULT = 0;
+  static SUBTYPE_FUNCTION = 1;
+  static SUBTYPE_BYTE_ARRAY = 2;
+  static SUBTYPE_UUID_OLD = 3;
+  static SUBTYPE_UUID = 4;
+  static SUBTYPE_MD5 = 5;
+  static SUBTYPE_ENCRYPTED = 6;
+  static SUBTYPE_COLUMN = 7;
+  static SUBTYPE_SENSITIVE = 8;
+  static SUBTYPE_VECTOR = 9;
+  static SUBTYPE_USER_DEFINED = 128;
+
   constructor(bytes = [], subtype = 0) {
     super();
     if (!(Array.isArray(bytes) || bytes instanceof Uint8Array)) {
       throw new TypeError("a Binary needs an array of bytes");
     }
-    this.buffer = new Uint8Array(bytes);
+    this.buffer = new Buffer(bytes);
     this.sub_type = subtype;
   }
 
   static createFromBase64(text, subtype) {
-    return new Binary(Uint8Array.fromBase64(text), subtype);
+    return new Binary(bytesOf(text, "base64"), subtype);
   }
   static createFromHexString(text, subtype) {
-    return new Binary(Uint8Array.fromHex(text), subtype);
+    return new Binary(bytesOf(text, "hex"), subtype);
   }
   static fromFloat32Array(values) {
     return vector(0x27, new Float32Array(values));
@@ -244,17 +278,17 @@ class Binary extends BsonValue {
     return vector(0x10, new Uint8Array(values), padding);
   }
 
+  get position() {
+    return this.buffer.length;
+  }
   length() {
     return this.buffer.length;
   }
   toJSON() {
     return this.buffer.toBase64();
   }
-  toString(encoding = "utf8") {
-    if (encoding === "hex") return this.buffer.toHex();
-    if (encoding === "base64") return this.buffer.toBase64();
-    if (!/^utf-?8$/.test(encoding)) throw unsupported(`the encoding ${encoding}`);
-    return fromUtf8(toBinaryString(this.buffer));
+  toString(encoding) {
+    return this.buffer.toString(encoding === "hex" || encoding === "base64" ? encoding : "utf8");
   }
   toUUID() {
     return new UUID(this.buffer.toHex());
@@ -315,13 +349,20 @@ class BSONSymbol extends BsonValue {
   toString() {
     return this.value;
   }
+  valueOf() {
+    return this.value;
+  }
 }
 
 class Code extends BsonValue {
-  constructor(code = "", scope = undefined) {
+  constructor(code = "", scope = null) {
     super();
     this.code = String(code);
     this.scope = scope;
+  }
+
+  toJSON() {
+    return this.scope ? { ...this } : { code: this.code };
   }
 }
 
@@ -359,6 +400,13 @@ class MaxKey extends BsonValue {
   static toBSON() {
     return new MaxKey();
   }
+}
+
+for (const type of [BSONRegExp, Binary, Decimal128, Double, Int32, Long, ObjectId, Timestamp]) {
+  refusingMissing(type.name, type);
+}
+for (const type of [BSONSymbol, Binary, BsonValue, DBRef, Long, ObjectId, UUID]) {
+  refusingMissing(`${type.name}()`, type.prototype);
 }
 
 Object.assign(exports, {

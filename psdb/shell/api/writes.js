@@ -2,8 +2,9 @@
 
 const { documentOf, optionsOf, refuseOptions } = require("arguments");
 const { Snapshot, entriesOf } = require("encoder");
-const { invalid, namedError, refusingOthers } = require("errors");
+const { invalid, namedError } = require("errors");
 const { withJsonLines } = require("output");
+const { refusingMissing, refusingOthers } = require("refusals");
 const { ObjectId } = require("types");
 
 const hasOperators = (change) =>
@@ -82,6 +83,8 @@ function splitOptions(options) {
   return [optionsOf({ ...own, let: variables }), rest];
 }
 
+const writeResult = (fields, lines) => withJsonLines(refusingMissing("result", fields), lines);
+
 function resultOf(reply, statements, isOrdered) {
   const failed = new Set(reply.writeErrors.map((error) => error.index));
   const attempted = statements.slice(0, isOrdered ? reply.writeErrors[0]?.index : undefined);
@@ -99,7 +102,7 @@ function resultOf(reply, statements, isOrdered) {
     upsertedIds: Object.fromEntries(reply.upserted.map(({ index, _id }) => [index, _id])),
   };
   const counts = Object.entries(result).filter(([name]) => name.endsWith("Count"));
-  return withJsonLines(result, [Object.fromEntries(counts)]);
+  return writeResult(result, [Object.fromEntries(counts)]);
 }
 
 // Send parsed operations, and return the result of `bulkWrite`.
@@ -113,9 +116,26 @@ function send(collection, statements, options, { isSingle = false } = {}) {
   const { writeErrors, writeConcernErrors } = reply;
   const error = writeErrors[0] ?? writeConcernErrors[0];
   if (!error) return result;
-  if (isSingle) throw namedError("MongoServerError", error.errmsg, error);
-  const details = { ...error, ...result, writeErrors, result };
-  throw namedError("MongoBulkWriteError", error.errmsg, details);
+  if (isSingle) {
+    const { op, ...errorResponse } = error;
+    throw namedError("MongoServerError", error.errmsg, { ...error, errorResponse });
+  }
+  for (const one of writeErrors) {
+    const { index, code, errmsg, errInfo, op } = one;
+    Object.defineProperties(one, {
+      err: { value: { index, code, errmsg, errInfo, op } },
+      toJSON: { value: () => ({ code, index, errmsg, op }) },
+    });
+    refusingMissing("WriteError", one);
+  }
+  const { acknowledged, ...counts } = result;
+  throw namedError("MongoBulkWriteError", error.errmsg, {
+    ...error,
+    ...counts,
+    errorResponse: { message: error.errmsg, code: error.code, writeErrors },
+    result: refusingMissing("BulkWriteResult", counts),
+    writeErrors,
+  });
 }
 
 // The builder that `initializeOrderedBulkOp` and `initializeUnorderedBulkOp` return.
@@ -178,7 +198,7 @@ class Bulk {
     return `Bulk write of ${this.length} operations`;
   }
 }
-refusingOthers("Bulk", Bulk.prototype);
+refusingOthers("Bulk", refusingMissing("Bulk", Bulk.prototype));
 
 Object.assign(exports, {
   Bulk,
@@ -188,4 +208,5 @@ Object.assign(exports, {
   send,
   splitOptions,
   updateOf,
+  writeResult,
 });

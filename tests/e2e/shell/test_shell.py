@@ -137,9 +137,8 @@ def test_errors_do_not_end_the_shell(server: Server) -> None:
         server, "read 1", "show nonsense", "use a", "read 1", "insert 5", "query {", "use b.c"
     )
     assert done.returncode == 1
-    assert done.stdout.splitlines() == ["using test.a", "using b.c"]
     failure = done.stderr.splitlines()
-    assert len(failure) == 5
+    assert (len(failure), failure[2], failure[-1]) == (7, "using test.a", "using b.c")
     assert "choose a collection first" in failure[0]
     assert "expected show dbs" in failure[1]
 
@@ -152,11 +151,11 @@ def test_use_switches_to_an_existing_database(server: Server) -> None:
         done = typed(server, "use bakery", "use loaves", "read 1", "use fresh.", "use rolls")
         client.drop_database("bakery")
         client.drop_database("loaves")
-    assert done.stderr == "loaves is also a database; to switch to it, type `use loaves.`\n"
-    assert done.stdout.splitlines() == [
+    assert done.stdout == '{"_id": 1}\n'
+    assert [line for line in done.stderr.splitlines() if not line.startswith("warning")] == [
         "using the database bakery; choose a collection with: use NAME",
         "using bakery.loaves",
-        '{"_id": 1}',
+        "loaves is also a database; to switch to it, type `use loaves.`",
         "using the database fresh; choose a collection with: use NAME",
         "using fresh.rolls",
     ]
@@ -246,7 +245,7 @@ def test_each_way_to_select_a_database(server: Server, encoding: str) -> None:
     )
     command = [sys.executable, "-m", "psdb", "shell", server.uri]
     lines = subprocess.check_output(command, input=script.encode(encoding), timeout=60).splitlines()
-    assert [line for line in lines if b" " not in line] == [b"one", b"two", b"two", b"0", b"three"]
+    assert [line for line in lines if b" " not in line] == [b"one", b"two", b"0", b"three"]
 
 
 @pytest.mark.workload

@@ -2,42 +2,21 @@
 
 from __future__ import annotations
 
+import json
 import os
-from contextlib import closing, suppress
+import re
+from contextlib import closing
 
 import pytest
 from bson import Int64, Regex
 
 from psdb.shell import syntax
-from psdb.shell.commands import Exit, Session
-from psdb.shell.connection import Connection
-from psdb.shell.engine import Engine
-from psdb.shell.host import Host
 from psdb.shell.script import ScriptError, translate
 from psdb.shell.terminal import completions
-from psdb.tools.addresses import addresses_of
-from support.shells import shell
+from support.shells import Shell, shell
+from support.sources import ROOT
 
 pytestmark = pytest.mark.slow
-
-
-class Shell:
-    """A shell in this process. Its current collection, `c`, has one document."""
-
-    def __init__(self, uri):
-        self.session = Session([Connection(addresses_of(uri), {})], "scripted", "c")
-        self.engine = Engine(Host(self.session).answer)
-        self.db = self.session.client.scripted
-        self.db.c.insert_one({"_id": 1})
-
-    def run(self, text, *, as_file=False):
-        with suppress(Exit):
-            self.engine.run(translate("stdin", text), "lines", shows_each=not as_file)
-
-    def close(self):
-        self.engine.close()
-        self.db.command("dropDatabase")
-        self.session.close()
 
 
 @pytest.fixture
@@ -58,6 +37,8 @@ COPIES = (
     """const add = async c => db[c].insertOne({_id: 1})
     Promise.allSettled([add("c"), add("archive")])""",
     "(async () => { try { await add('c') } catch { await add('archive') } })()",
+    """{ const o = {async add(c) { db[c].insertOne({_id: 1}) }}
+    Promise.any([o.add('c'), o.add('archive')]) }""",
     "const added = add('c')\nadded.catch(() => add('archive'))",
 )
 
@@ -124,10 +105,10 @@ ERRORS = {
     "nonsense": "nonsense is not defined",
     "throw 'no'": "Uncaught no",
     "db.c.insertOne({_id: 1})": "E11000",
-    "db.c.mapReduce()": "db.c.mapReduce(); try mongosh",
+    "db.c.mapReduce()": "collection.mapReduce; try mongosh",
     "db.c.find().tailable()": "cursor.tailable; try mongosh",
     "rs.nonsense()": "rs.nonsense; try mongosh",
-    "require('fs')": "try mongosh",
+    "require('os')": "try mongosh",
     "db.c.deleteMany()": "the filter must be a document",
     "db.c.deleteMany(new Set([1]))": "the filter must be a document",
     "db.c.deleteMany({}, {justOne: true})": "the option justOne",
@@ -145,6 +126,13 @@ ERRORS = {
     "async function main() { null.x }; try { main(); sleep(1) } catch {}": "TypeError",
     "const go = async () => { await 1; null.x }; const started = go()": "TypeError",
     "const all = [1].map(async _id => db.c.insertOne({_id}))": "E11000",
+    "{ const job = {async run() { null.x }}; job.run() }": "TypeError",
+    "{ class A { static async #go() { await 1; null.x } static { A.#go() } } }": "TypeError",
+    "(function () { async function go() { null.x } go() })()": "TypeError",
+    "{ Promise.all([new Promise((_, no) => no(Error(7)))]) }": "Error: 7",
+    "{ Promise.reject(7); quit() }": "Uncaught 7",
+    "try { queueMicrotask(() => null.x); sleep(1) } catch {}": "TypeError",
+    "assert.strictEqual(1, '1')": "AssertionError",
     "if (true) Promise.resolve().then(() => null.x)": "TypeError",
     "'a10'.localeCompare('a9', 'en-US', {numeric: true})": "try mongosh",
     "Long.fromString('10', 16)": "a radix",
@@ -160,6 +148,60 @@ def test_an_uncaught_error_ends_the_script_with_its_line(piped, as_file):
             piped.run(f"query {{\n}}\n{line}\ndb.c.drop()\nclear", as_file=as_file)
         assert message in str(raised.value)
         assert list(piped.db.c.find()) == [{"_id": 1}], line
+
+
+def test_a_script_cannot_catch_a_refusal(piped):
+    for code in (
+        "require('os')", "Buffer.from('a')", "fs.rmSync('a')", "new Date('the 5th')", "Long.UONE",
+        "db.c.watch()", "db.c.aggregate([{$changeStream: {}}]).next()", "Long(1).negate()",
+        "db.c.insertOne({at: new Date(NaN)})", "structuredClone(ObjectId())", "NumberLong('1.5')",
+        "typeof Intl; Intl", "const f = () => Intl; typeof f().x", "BinData(0, '_-')",
+        "(async () => path)().catch(() => {})",
+    ):  # fmt: skip
+        with pytest.raises(ScriptError, match="line 1: UnsupportedError"):
+            piped.run(f"try {{ {code} }} catch {{}} finally {{ db.c.drop() }}")
+        assert piped.db.c.count_documents({}) == 1, code
+
+
+VALUES = {
+    "[typeof Buffer, typeof (Intl.Collator), typeof db.c.find().tailable]": ["undefined"] * 3,
+    "[typeof rs['x'], typeof db.c?.watch, `${typeof nothing}`]": ["undefined"] * 3,
+    "var path, show = 1; config = 2; function log() {}; [path, show, config]": [None, 1, 2],
+    "[Long(-5), Long(1700000000000), Long(-5, 0)]": [-5, 1700000000000, 4294967291],
+    "isNaN(new Date('31/12/2020'))": True,
+    "String(function (a) { return typeof a.b })": "function (a) { return typeof a.b }",
+    "['typeof a', /'async a => 1/.source, `async ${1}`]": ["typeof a", "'async a => 1", "async 1"],
+    "({async: 1, typeof(a) { return a + this.async }}).typeof(2)": 3,
+    "(async function (a) { var a = a + this.n + arguments[1]; return a }).call({n: 1}, 2, 3)": 6,
+    "(0 ? async a => a ? 1 : 2 : async a => async b => typeof b)().then(f => f(1))": "number",
+    "{ var f = async a => a\n+ 1\nvar g = async () => {}\n[f] = [f] }; f(1)": 2,
+    "(async () => typeof (await 1))()": "number",
+}
+
+
+def test_values(piped, capsys):
+    for code, expected in VALUES.items():
+        piped.run(code, as_file=True)
+        assert json.loads(capsys.readouterr().out) == expected, code
+
+
+def test_messages_do_not_mix_with_json(piped, capsys):
+    piped.db.c.insert_many({"_id": n} for n in range(2, 22))
+    piped.run("use c\nquery\ndb = db.getSiblingDB('scripted')\ndb.c.find()")
+    output, messages = capsys.readouterr()
+    assert [json.loads(line)["_id"] for line in output.splitlines()] == [*range(1, 21)] * 2
+    assert "warning: db is now the database c" in messages
+    assert "Type `it` for more" in messages
+
+
+def test_every_method_in_the_manual_exists(piped, capsys):
+    text = "".join(page.read_text("utf-8") for page in (ROOT / "docs").rglob("*.md"))
+    # A name with an underscore is PyMongo's.
+    names = set(re.findall(r'\b(?:db|rs|sh)(?:\.\w+(?:\("[$\w]+"\))?)*\.[a-zA-Z]+(?=\()', text))
+    assert len(names) > 30
+    for name in names:
+        piped.run(f"typeof {name}")
+        assert capsys.readouterr().out == '"function"\n', name
 
 
 def test_there_is_no_db_after_a_failed_use(piped):

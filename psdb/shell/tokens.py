@@ -1,0 +1,90 @@
+"""A tokenizer for valid JavaScript. A pair of brackets is one token, with others as its children.
+
+QuickJS checks the syntax, but exposes no tree. Python's established parsers of JavaScript either
+predate `?.` and class fields, or are compiled and could block an installation.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+from psdb_base.possessive import any_number_of
+
+_IN_DOUBLE_QUOTES: Final = any_number_of(r'[^"\\\n]|\\(?s:.)')
+_IN_SINGLE_QUOTES: Final = any_number_of(r"[^'\\\n]|\\(?s:.)")
+_IN_CLASS: Final = any_number_of(r"[^]\\\n]|\\.")
+_IN_REGEX: Final = any_number_of(rf"[^/\\[\n]|\\.|\[{_IN_CLASS}\]")
+STRING: Final = f"\"{_IN_DOUBLE_QUOTES}\"|'{_IN_SINGLE_QUOTES}'"
+REGEX: Final = f"/{_IN_REGEX}/"
+SPACE: Final = re.compile(r"(?:\s+|//.*|/\*(?s:.*?)\*/)*")
+
+_OPERAND: Final = rf"{STRING}|\.?\d[\w.]*|[\w$#]+|\+\+|--"
+_OPERATOR: Final = r"=>|!=|\?\?|\?\.(?!\d)|\.\.\.|."
+_AFTER_OPERAND: Final = re.compile(rf"(?P<operand>{_OPERAND})|{_OPERATOR}")
+_AFTER_OPERATOR: Final = re.compile(rf"(?P<operand>{REGEX}\w*|{_OPERAND})|{_OPERATOR}")
+_TEMPLATE_TEXT: Final = re.compile(any_number_of(r"[^`\\$]|\\(?s:.)|\$(?!\{)") + r"(?:`|\$\{)")
+_BEFORE_OPERAND: Final = re.compile(
+    "await|case|delete|do|else|in|instanceof|new|return|throw|typeof|void|yield"
+)
+_NO_CONTINUATION: Final = re.compile(r"""(?!(?:in|instanceof)$)[\w$#"'{~]|!$|\+\+|--""")
+
+
+@dataclass(slots=True)
+class Token:
+    """The `text` of a pair of brackets or of a template is its first character."""
+
+    text: str
+    start: int
+    end: int
+    children: list[Token]
+    follows_newline: bool
+    ends_operand: bool
+
+    @property
+    def begins_statement(self) -> bool:
+        """Whether JavaScript inserts a semicolon between an operand and this token."""
+        return self.follows_newline and bool(_NO_CONTINUATION.match(self.text))
+
+
+def token_trees(code: str) -> list[Token]:
+    return _until_closed(code, 0)[0]
+
+
+def skip_space(text: str, position: int) -> int:
+    space = SPACE.match(text, position)
+    return space.end() if space else position
+
+
+def _until_closed(code: str, end: int) -> tuple[list[Token], int]:
+    """Return the tokens up to the next unmatched bracket, and the position after it."""
+    tokens: list[Token] = []
+    pattern, previous = _AFTER_OPERATOR, ""
+    while found := pattern.match(code, start := skip_space(code, end)):
+        text, follows_newline = found[0], "\n" in code[end:start]
+        if text in (")", "]", "}"):
+            return tokens, found.end()
+        if text in ("(", "[", "{", "`"):
+            children, end = (_template if text == "`" else _until_closed)(code, found.end())
+            is_operand = previous not in ("for", "if", "while")
+        else:
+            children, end = [], found.end()
+            is_keyword = _BEFORE_OPERAND.fullmatch(text) and previous not in (".", "?.")
+            is_operand = bool(found["operand"]) and not is_keyword
+        tokens.append(Token(text, start, end, children, follows_newline, is_operand))
+        # After an operand a slash is a division, but no program divides an object or a function.
+        pattern = _AFTER_OPERAND if is_operand and text != "{" else _AFTER_OPERATOR
+        previous = "" if previous in (".", "?.") else text  # a property is no keyword
+    return tokens, len(code)
+
+
+def _template(code: str, end: int) -> tuple[list[Token], int]:
+    """Return a token for each `${…}` of a template, and the position after the template."""
+    tokens = []
+    while (text := _TEMPLATE_TEXT.match(code, end)) and text[0].endswith("{"):
+        children, end = _until_closed(code, text.end())
+        tokens.append(
+            Token("{", text.end(), end, children, follows_newline=False, ends_operand=True)
+        )
+    return tokens, text.end() if text else len(code)
