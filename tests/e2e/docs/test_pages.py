@@ -153,7 +153,8 @@ def test_the_changelog_begins_with_the_reported_version() -> None:
     from psdb import __version__
 
     text = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
-    assert re.search(r"^## (\S+)", text, re.MULTILINE)[1] == __version__
+    heading = "Unreleased" if ".dev" in __version__ else __version__
+    assert re.search(r"^## (\S+)", text, re.MULTILINE)[1] == heading
 
 
 def test_every_exit_code_is_described() -> None:
