@@ -30,6 +30,7 @@ MONITORING_COMMANDS: Final = frozenset(
         "isMaster",
         "ismaster",
         "listDatabases",
+        "listShards",
         "ping",
         "psdbHealth",
         "psdbRelay",
@@ -139,10 +140,10 @@ def is_user_command(command: str) -> bool:
     return command not in MONITORING_COMMANDS and not command.startswith("_")
 
 
-def lists_operations(query: Document) -> bool:
-    """Return whether a query is a `$currentOp` pipeline, as a router sends for each `currentOp`."""
+def is_monitoring_query(query: Document) -> bool:
+    """Return whether a query is one of the pipelines that the polls of a dashboard cause."""
     match query.get("pipeline"):
-        case [{"$currentOp": _}, *_]:
+        case [{"$currentOp": _} | {"$shardedDataDistribution": _}, *_]:
             return True
     return False
 

@@ -29,9 +29,9 @@ from psdb.cli.messages import error_summary, print_error
 from psdb.dashboard.monitoring.operation_rows import (
     APP_NAME,
     MONITORING_COMMANDS,
+    is_monitoring_query,
     is_user_command,
     is_user_operation,
-    lists_operations,
     operation_row,
 )
 from psdb.dashboard.monitoring.schedule import Step
@@ -266,7 +266,7 @@ class ServerMonitor:
         self.slow.extend(
             entry
             for entry in entries
-            if is_user_command(entry.command) and not lists_operations(entry.query)
+            if is_user_command(entry.command) and not is_monitoring_query(entry.query)
         )
 
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from psdb.dashboard.data.plans import summarize
-from psdb.dashboard.monitoring.operation_rows import lists_operations
+from psdb.dashboard.monitoring.operation_rows import is_monitoring_query
 
 pytestmark = pytest.mark.workload
 TARGET = {"db": "work", "collection": "c"}
@@ -59,5 +59,5 @@ def test_a_plan_counts_orphans():
 
 
 def test_a_poll_of_operations_is_recognized():
-    assert lists_operations({"pipeline": [{"$currentOp": {}}, {"$match": {}}]})
-    assert not lists_operations({"pipeline": [{"$match": {}}]})
+    assert is_monitoring_query({"pipeline": [{"$currentOp": {}}, {"$match": {}}]})
+    assert not is_monitoring_query({"pipeline": [{"$match": {}}]})
