@@ -14,7 +14,9 @@ const { then } = Promise.prototype;
 const timers = new Set();
 const rejections = new Map();
 const handled = new WeakSet();
-let isInTask = false;
+let promiseCount = 0;
+let firstOfTask = 0;
+let isInJob = false;
 
 // `await` and `then` both read this property, which is the only sign that a promise has a handler.
 Object.defineProperty(Promise.prototype, "constructor", {
@@ -27,20 +29,34 @@ Object.defineProperty(Promise.prototype, "constructor", {
 function watch(value) {
   // Watching an instance of a subclass would construct another one, without end.
   if (value?.__proto__ === Promise.prototype && !handled.has(value)) {
-    then.call(value, undefined, (error) => rejections.set(value, error));
+    const number = promiseCount++;
+    then.call(value, undefined, (error) => rejections.set(value, { error, number }));
     handled.delete(value);
   }
   return value;
 }
 
-// A task is not interrupted by others, so its caller has time to attach handlers to them all.
+// Call an async function. In mongosh, its caller continues as soon as it waits, and may then attach
+// handlers to earlier promises, as in `Promise.allSettled([a(), b()])`. Until the call returns, only
+// the promises that are created meanwhile can therefore count as unhandled.
 function runTask(task) {
-  const wasInTask = isInTask;
-  isInTask = true;
+  const outer = firstOfTask;
+  firstOfTask = promiseCount;
   try {
     return watch(task());
   } finally {
-    isInTask = wasInTask;
+    firstOfTask = outer;
+  }
+}
+
+// A job or a timer is not interrupted by others, because thousands of them could nest.
+function runJob(job = native.runJob) {
+  const wasInJob = isInJob;
+  isInJob = true;
+  try {
+    return job();
+  } finally {
+    isInJob = wasInJob;
   }
 }
 
@@ -54,15 +70,17 @@ exports.queueMicrotask = (callback) => void Promise.resolve().then(() => callbac
 
 // Run one job, or one timer that is due by the deadline, and return whether there was any.
 function step(deadline = Infinity) {
-  if (runTask(native.runJob)) return true;
+  if (runJob()) return true;
   try {
-    for (const [promise, error] of rejections) if (!handled.has(promise)) throw error;
-    rejections.clear();
+    for (const [promise, { error, number }] of rejections) {
+      if (handled.has(promise)) rejections.delete(promise);
+      else if (number >= firstOfTask) throw error;
+    }
     const [timer] = [...timers].sort((a, b) => a.due - b.due);
     if (!timer || timer.due > deadline) return false;
     timers.delete(timer);
     sleepUntil(timer.due);
-    runTask(timer.run);
+    runJob(timer.run);
     return true;
   } catch (error) {
     require("main").fail(error); // it does not belong to any `try` block that is now running
@@ -73,7 +91,7 @@ function step(deadline = Infinity) {
 const sleepUntil = (time) => host.call("sleep", { milliseconds: time - Date.now() });
 
 function catchUp(deadline = Date.now()) {
-  while (!isInTask && step(deadline));
+  while (!isInJob && step(deadline));
 }
 
 exports.sleep = (milliseconds) => {
@@ -105,7 +123,7 @@ exports.clearTimeout = (timer) => void timers.delete(timer);
 
 // Empty the queues after an error. Jobs cannot be discarded, but the host now refuses their calls.
 exports.abandon = () => {
-  while (runTask(native.runJob));
+  while (runJob());
   timers.clear();
   rejections.clear();
 };

@@ -19,13 +19,16 @@ function bisect(low, high, isPast) {
 // The elements of a sorted run that remain, taken from its start or else from its end.
 class Side {
   constructor(items, isForward) {
-    Object.assign(this, { items, isForward, length: items.length });
+    this.items = isForward ? items : items.toReversed();
+    this.isForward = isForward;
+    this.taken = 0;
   }
 
+  get length() {
+    return this.items.length - this.taken;
+  }
   at(offset) {
-    return this.items[
-      this.isForward ? this.items.length - this.length + offset : this.length - 1 - offset
-    ];
+    return this.items[this.taken + offset];
   }
 
   // Count the next elements that satisfy `wins`, by an exponential search.
@@ -38,7 +41,7 @@ class Side {
   }
 
   moveTo(output, count) {
-    for (let moved = 0; moved < count; moved++, this.length--) output.push(this.at(0));
+    for (let moved = 0; moved < count; moved++) output.push(this.items[this.taken++]);
     return count;
   }
 }
@@ -106,14 +109,16 @@ class Timsort {
     const [left, right] = [new Side(leftItems, isForward), new Side(rightItems, isForward)];
     const [shorter, longer] = isForward ? [left, right] : [right, left];
     const rightWins = (ofRight, ofLeft) => this.precedes(ofRight, ofLeft) === isForward;
-    const isOpen = () => shorter.length > 1 && longer.length > 0;
+    const [shorterEnd, longerEnd] = [shorter.length - 1, longer.length];
+    const isOpen = () => shorter.taken < shorterEnd && longer.taken < longerEnd;
     const output = [];
     longer.moveTo(output, 1);
     while (isOpen()) {
       for (let wins = 0, leader; wins < this.#winsMin && isOpen();) {
-        const winner = rightWins(right.at(0), left.at(0)) ? right : left;
-        [wins, leader] = [winner === leader ? wins + 1 : 1, winner];
-        winner.moveTo(output, 1);
+        const winner = rightWins(right.items[right.taken], left.items[left.taken]) ? right : left;
+        wins = winner === leader ? wins + 1 : 1;
+        leader = winner;
+        output.push(winner.items[winner.taken++]);
       }
       if (isOpen()) this.#winsMin++;
       for (let wins = GALLOP_WINS; wins >= GALLOP_WINS && isOpen();) {

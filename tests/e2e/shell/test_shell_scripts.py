@@ -39,6 +39,7 @@ COPIES = (
     "(async () => { try { await add('c') } catch { await add('archive') } })()",
     """{ const o = {async add(c) { db[c].insertOne({_id: 1}) }}
     Promise.any([o.add('c'), o.add('archive')]) }""",
+    "(async () => { copy(); sleep(1); db.c.deleteMany({}) })()",
     "const added = add('c')\nadded.catch(() => add('archive'))",
 )
 
@@ -132,6 +133,7 @@ ERRORS = {
     "{ Promise.all([new Promise((_, no) => no(Error(7)))]) }": "Error: 7",
     "{ Promise.reject(7); quit() }": "Uncaught 7",
     "try { queueMicrotask(() => null.x); sleep(1) } catch {}": "TypeError",
+    "(async () => { main(); sleep(1); db.c.drop() })(); async function main() { null.x }": "Type",
     "assert.strictEqual(1, '1')": "AssertionError",
     "if (true) Promise.resolve().then(() => null.x)": "TypeError",
     "'a10'.localeCompare('a9', 'en-US', {numeric: true})": "try mongosh",

@@ -59,7 +59,7 @@ def terminal(server, tmp_path):
 
 
 def test_tab_and_pasted_lines(terminal, items):
-    assert "3\r\n" in terminal.type("db.li\tcountD\t)\r")
+    terminal.type("db.li\tcountD\t)\r", until="3\r\npasted> ")  # libedit repeats the prompt earlier
     paste = "db['line-items'].find()\r\t\t.sort({_id: \t-1})\r\t.limit(1)\r"
     assert "[ { _id: 2 } ]" in terminal.type(paste)
     assert "line 2: ReferenceError" in terminal.type("1\rcopy()\rdb['line-items'].drop()\r")
@@ -92,4 +92,4 @@ def test_the_history_omits_passwords(terminal, tmp_path):
     terminal.type("db.auth('a', 'hunter2')\r")
     terminal.type("exit\r", until="\n")
     assert terminal.process.wait(60) == 0
-    assert (tmp_path / ".psdb_history").read_text() == "exit\n"
+    assert (tmp_path / ".psdb_history").read_text().removeprefix("_HiStOrY_V2_\n") == "exit\n"
