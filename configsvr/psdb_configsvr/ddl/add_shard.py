@@ -21,6 +21,7 @@ from psdb_configsvr.catalog import sharding_catalog as catalog
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import CatalogStore, Changes
 from psdb_configsvr.ddl.remove_shard import TOPOLOGY, clear_identity
+from psdb_configsvr.shards.reachability import check_reachable
 from psdb_server.auth.client_login import LOGINS, client_host
 from psdb_shardsvr.core.shard_identity import is_of_cluster
 from psdb_wire.connectors import Peer, addresses, set_name
@@ -61,6 +62,8 @@ async def add(cluster: ClusterContext, host: str, args: Document, config_host: s
                 changes.append(("shards", engines.confirmed(known)))
             store.write(changes if known else changes + _rows(store, name, host, engine, names))
         else:
+            if known is None:
+                await check_reachable(cluster, host, config_host)
             identity = {"shardName": name, "configsvrConnectionString": config_host}
             await peer.command("admin", {"_shardsvrSetIdentity": 1, **identity})
             if known is None:

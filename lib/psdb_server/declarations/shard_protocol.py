@@ -47,6 +47,12 @@ COMMANDS: Final = (
         (Field("id", "uuid", required=True), Field("ns", "string", required=True)),
     ),
     _step(
+        "_shardsvrCheckReachable",
+        "Internal: report whether this shard can reach another shard, or the config servers.",
+        (Field("host", "string", required=True), Field("shard", "string", required=True)),
+        writes=False,
+    ),
+    _step(
         "_shardsvrClearIdentity", "Internal: remove the shard identity and the sharding metadata."
     ),
     _step(

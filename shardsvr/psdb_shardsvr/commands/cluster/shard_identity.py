@@ -66,6 +66,16 @@ async def set_identity(request: Request[Member]) -> Reply:
     return {}
 
 
+async def check_reachable(request: Request[Member]) -> Reply:
+    """Return the `failure` of a request to another server. An error would seem to be this one's."""
+    try:
+        peer = request.node.peers.peer(request.args["host"], request.args["shard"])
+        await peer.command("admin", {"ping": 1})
+    except MongoError as error:
+        return {"failure": error.message}
+    return {}
+
+
 async def set_security(request: Request[Member]) -> Reply:
     """Adopt what `psdb_configsvr.commands.security` announces."""
     member = request.node
@@ -152,6 +162,7 @@ async def last_event(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
+    bind("_shardsvrCheckReachable", check_reachable),
     bind("_shardsvrDataSize", data_size),
     bind("_shardsvrLastEvent", last_event),
     bind("_shardsvrClearIdentity", clear_identity),

@@ -1,0 +1,63 @@
+"""The check that a new shard and the servers of its cluster can reach each other.
+
+That the config server reaches both sides proves little: an address such as `localhost` means
+another machine to each of them, and data that has moved to such a shard cannot come back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from psdb_base.documents.values import Document
+from psdb_base.errors import Code, MongoError
+from psdb_configsvr.catalog.context import ClusterContext
+from psdb_server.peers.shards import CONFIG_IN_PROCESS
+from psdb_wire.connectors import addresses
+from psdb_wire.identity import CONFIG_SERVERS
+from psdb_world.futures import gather
+
+_ANSWER_SECONDS: Final = 3.0
+STEPS_TO_GROW: Final = """\
+this cluster runs in one process, so a shard in another cannot reach its servers. To let it grow,
+stop it, and start its servers separately, where DIR is its data directory:
+  psdb configsvr --port 27019 --dbpath DIR/config
+  psdb shardsvr --port 27018 --dbpath DIR/shard0
+  psdb router --port 27017 --configdb 127.0.0.1:27019
+Give the cluster the new address of its shard, and then repeat this command:
+  psdb shell --port 27017 --eval 'db.adminCommand({addShard: "127.0.0.1:27018", name: "shard0"})'
+With --auth, give all servers the same --keyFile instead."""
+
+
+async def check_reachable(cluster: ClusterContext, host: str, config_host: str) -> None:
+    """Raise unless a new shard reaches the config servers, and it and each shard one another."""
+    if config_host == CONFIG_IN_PROCESS and addresses(host) != addresses(config_host):
+        raise MongoError(Code.ILLEGAL_OPERATION, f"Cannot add {host}: {STEPS_TO_GROW}")
+    await _check_link(cluster, host, config_host, CONFIG_SERVERS)
+    await gather([_check_pair(cluster, host, row) for row in cluster.store.shards()])
+
+
+async def _check_pair(cluster: ClusterContext, host: str, shard: Document) -> None:
+    try:
+        async with asyncio.timeout(_ANSWER_SECONDS):
+            await cluster.peers.hand_over(shard["host"], {"ping": 1})
+    except (MongoError, TimeoutError):
+        return  # a shard that is down must not prevent the addition of its replacement
+    await _check_link(cluster, host, shard["host"], shard["_id"])
+    await _check_link(cluster, shard["host"], host, "")
+
+
+async def _check_link(cluster: ClusterContext, source: str, target: str, name: str) -> None:
+    command = {"_shardsvrCheckReachable": 1, "host": target, "shard": name}
+    try:
+        reply = await cluster.peers.hand_over(source, command)
+    except MongoError as error:
+        if error.code == Code.COMMAND_NOT_FOUND:  # release 0.7.0 or earlier
+            return
+        raise
+    if "failure" in reply:
+        raise MongoError(
+            Code.OPERATION_FAILED,
+            f"{source} cannot reach {target}, and all servers of a cluster must reach each other "
+            f":: caused by :: {reply['failure']}",
+        )
