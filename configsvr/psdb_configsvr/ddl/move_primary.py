@@ -91,7 +91,7 @@ async def _rollback(change: Coordinator[ClusterContext]) -> None:
 async def _drop_copies(cluster: ClusterContext, shard: str, identifier: Binary, db: str) -> None:
     """Drop the copies that an aborted move left on its recipient.
 
-    An unreachable recipient drops them when the database is next moved to it.
+    An unreachable recipient learns the outcome later, and drops them itself.
     """
     try:
         await command_on(

@@ -60,7 +60,7 @@ class IncomingDatabase:
 
     Attributes:
         accepted: The config server confirmed that the move is undecided, and more data may arrive.
-        made: The collections created for the move.
+        made: The collections that are complete enough to receive documents.
     """
 
     __slots__ = ("accepted", "identifier", "made")
@@ -82,6 +82,12 @@ class IncomingDatabases:
     def __init__(self) -> None:
         self.latest: dict[str, IncomingDatabase] = {}
         self.step = asyncio.Lock()
+
+    def end(self, db: str, identifier: bytes) -> None:
+        """End a transfer, so that further data for that move is rejected."""
+        arrival = self.latest.get(db)
+        if arrival is not None and arrival.identifier == bytes(identifier):
+            arrival.accepted = False
 
 
 class ReshardingTarget(Struct):

@@ -16,7 +16,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.catalog.collections import dropped
+from psdb_shardsvr.catalog.collections import PROFILE, dropped
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.donor import session_parts
 from psdb_shardsvr.sharding import documents as names
@@ -46,7 +46,7 @@ async def clone_database(migrations: Migrations, op: Operation, args: Document) 
         cloned = [
             source
             for source in migrations.storage.engine.collections(db)
-            if source.ns not in sharded
+            if source.ns not in sharded and source.name != PROFILE  # each shard has its own
         ]
         async for rows in session_parts(migrations.storage):  # for retries of writes executed here
             await send(

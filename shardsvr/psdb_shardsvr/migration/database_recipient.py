@@ -11,13 +11,14 @@ from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_shardsvr.migration import leftovers
 from psdb_shardsvr.migration.context import IncomingDatabase, Migrations
 from psdb_shardsvr.migration.definitions import make_collection
 from psdb_shardsvr.migration.recipient import put_copies, store_session
 
 
 async def expect_database(migrations: Migrations, args: Document) -> None:
-    """Prepare to receive a database, dropping anything left by an earlier move.
+    """Prepare to receive a database, dropping the copies of an earlier move.
 
     Raises ConflictingOperationInProgress (117) if the move was aborted or superseded.
     """
@@ -26,25 +27,13 @@ async def expect_database(migrations: Migrations, args: Document) -> None:
     if known is not None and known.identifier == bytes(identifier) and known.accepted:
         return  # the command was sent twice
     migrations.arrivals.latest[db] = arrival = IncomingDatabase(bytes(identifier))
-    reply = await migrations.peers.config.command(
-        "admin",
-        {
-            "_configsvrGetOwnership": 1,
-            "ns": db,
-            "shard": migrations.identity.shard_name,
-            "id": identifier,
-        },
-    )
+    reply = await migrations.sharding.fetch_outcome(db, identifier)
     if reply.get("outcome") is not None or db in migrations.sharding.sections.closed:
         raise _unexpected(db)
     async with migrations.arrivals.step:
         _arrival(migrations, db, identifier, accepted=False)
-        sharded = args.get("sharded", ())
-        for collection in list(migrations.storage.engine.collections(db)):
-            if collection.ns not in sharded:
-                dropping = migrations.storage.engine.drop_collection(collection, "migration")
-                await migrations.catalog.change(dropping)
-                _arrival(migrations, db, identifier, accepted=False)
+        await leftovers.settle(migrations, superseded=db)
+        _arrival(migrations, db, identifier, accepted=False)
         arrival.accepted = True
 
 
@@ -66,27 +55,17 @@ def _unexpected(db: str) -> MongoError:
     )
 
 
-def end_transfer(migrations: Migrations, args: Document) -> None:
-    """End the transfer, so that further data for this move is rejected."""
-    arrival = migrations.arrivals.latest.get(args["database"])
-    if arrival is not None and arrival.identifier == bytes(args["id"]):
-        arrival.accepted = False
-
-
-async def discard_copies(migrations: Migrations, args: Document) -> None:
-    """Drop the collections of an aborted move, unless a later move has started."""
-    db, identifier = args["database"], bytes(args["id"])
+async def settle_copies(migrations: Migrations) -> None:
+    """Drop the collections of aborted moves, and forget those of committed ones."""
     async with migrations.arrivals.step:
-        arrival = migrations.arrivals.latest.get(db)
-        if arrival is None or arrival.identifier != identifier:
-            return
-        arrival.accepted = False
-        engine = migrations.storage.engine
-        for ns in sorted(arrival.made):
-            collection = engine.collection(db, ns.partition(".")[2])
-            if collection is not None and migrations.arrivals.latest.get(db) is arrival:
-                await migrations.catalog.change(engine.drop_collection(collection, "migration"))
-        arrival.made.clear()
+        await leftovers.settle(migrations)
+
+
+async def clear_way(migrations: Migrations, ns: str, uuid: Any) -> None:
+    """Drop what an aborted move has left of a collection that this shard is to have a part of."""
+    async with migrations.arrivals.step:
+        await leftovers.settle(migrations)
+        await leftovers.clear_way(migrations, ns, uuid, keeps_empty=True)
 
 
 async def make_copy(migrations: Migrations, args: Document) -> None:
@@ -95,6 +74,8 @@ async def make_copy(migrations: Migrations, args: Document) -> None:
     async with migrations.arrivals.step:
         arrival = _arrival(migrations, ns.partition(".")[0], args["id"])
         if ns not in arrival.made:
+            await leftovers.clear_way(migrations, ns, args["uuid"], keeps_empty=False)
+            await leftovers.record(migrations, args["id"], ns, args["uuid"])
             await make_collection(migrations, ns, args["uuid"], args["options"], args["indexes"])
             arrival.made.add(ns)
 

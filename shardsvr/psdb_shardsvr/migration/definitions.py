@@ -38,10 +38,8 @@ async def make_collection(
     options, search_indexes = split_options(options)
     collection = engine.collection(db, name)
     if collection is not None and bytes(collection.uuid) != bytes(uuid):
-        if collection.count:
-            raise MongoError(
-                Code.INVALID_UUID, f"another collection {ns} with documents is on this shard"
-            )
+        if collection.count or collection.is_view:
+            raise in_the_way(ns, migrations.identity.shard_name)
         await change(engine.drop_collection(collection, "migration"))
         collection = None
     if collection is None:
@@ -57,6 +55,15 @@ async def make_collection(
     if search_indexes is not None:
         await change(engine.adopt_search_indexes(collection, search_indexes))
     return collection
+
+
+def in_the_way(ns: str, shard: str | None) -> MongoError:
+    """Return the error for a collection that a move has not made, and therefore must not drop."""
+    return MongoError(
+        Code.INVALID_UUID,
+        f"shard {shard} has another collection {ns}, which is not the cluster's. Connect to that "
+        "shard, and rename or drop it there",
+    )
 
 
 async def _adopt(

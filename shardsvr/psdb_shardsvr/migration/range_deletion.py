@@ -21,7 +21,7 @@ from psdb_server.dispatch.operations import Operations
 from psdb_server.parameters import Parameters
 from psdb_server.sessions.cursors import Cursors
 from psdb_shardsvr.core.role import ReplicationRole
-from psdb_shardsvr.migration import recipient, stranded
+from psdb_shardsvr.migration import database_recipient, recipient, stranded
 from psdb_shardsvr.migration.cloning import records_in
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.orphans import delete_orphans
@@ -105,10 +105,28 @@ class RangeDeleter:
         while True:
             self._migrations.wake.clear()
             self._abandon_silent()
+            await self._finish_other_moves()
             is_waiting = await self._process(self._tasks())
             with suppress(TimeoutError):
                 async with asyncio.timeout(_WAITING_SECONDS if is_waiting else _IDLE_SECONDS):
                     await self._migrations.wake.wait()
+
+    async def _finish_other_moves(self) -> None:
+        """Delete the whole collections that moves have left, which are orphans too."""
+        migrations = self._migrations
+        if not self._role.is_primary or migrations.world.disk.is_read_only:
+            return
+        try:
+            if (
+                migrations.sharding.records.all(names.COPIES)
+                and not migrations.arrivals.step.locked()
+            ):
+                async with migrations.storage.fsync_lock.background_write():
+                    await database_recipient.settle_copies(migrations)
+        except MongoError as error:
+            migrations.sharding.log.warning(
+                22065, "Failed to drop leftover copies", error=str(error)
+            )
 
     def _tasks(self) -> list[Document]:
         """Return the tasks, and forget what is known about those that have ended."""

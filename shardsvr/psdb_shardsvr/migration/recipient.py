@@ -329,15 +329,7 @@ async def resolve_incoming(migrations: Migrations, *, besides: bytes = b"") -> N
         if identifier == besides:
             continue
         with contextlib.suppress(MongoError):  # if unknown, it counts as running
-            reply = await migrations.peers.config.command(
-                "admin",
-                {
-                    "_configsvrGetOwnership": 1,
-                    "ns": known.ns,
-                    "shard": migrations.identity.shard_name,
-                    "id": Binary(identifier, 4),
-                },
-            )
+            reply = await migrations.sharding.fetch_outcome(known.ns, Binary(identifier, 4))
             if reply.get("outcome") is None or migrations.incoming.get(identifier) is not known:
                 continue
             del migrations.incoming[identifier]

@@ -31,15 +31,7 @@ async def begin(migrations: Migrations, args: Document) -> None:
     async with migrations.coordinators.lock(ns):
         if bytes(identifier) in migrations.successors:
             return
-        reply = await migrations.peers.config.command(
-            "admin",
-            {
-                "_configsvrGetOwnership": 1,
-                "ns": ns,
-                "shard": migrations.identity.shard_name,
-                "id": identifier,
-            },
-        )
+        reply = await migrations.sharding.fetch_outcome(ns, identifier)
         if (
             reply["outcome"] is not None
             or bytes(identifier) in migrations.storage.engine.catalog.by_uuid

@@ -10,6 +10,7 @@ entries and are identical on all members of a replica set.
 | `migrationCoordinators` | the state of an outgoing migration or a DDL critical section |
 | `rangeDeletions` | a range that may contain orphans |
 | `cache.deletions` | the most recently deleted ranges of a collection |
+| `movePrimaryCopies` | a collection that an undecided `movePrimary` has created here |
 | `cache.keys` | the last shard key change of a collection, for change streams |
 """
 
@@ -36,6 +37,8 @@ COORDINATORS: Final = "migrationCoordinators"
 DELETIONS: Final = "rangeDeletions"
 DELETED: Final = "cache.deletions"
 KEYS: Final = "cache.keys"
+COPIES: Final = "movePrimaryCopies"
+"""It is created on first use, and so is not among `ALL`."""
 HAS_STRANDED: Final = "hasStranded"
 """The field in `DELETED` that keeps reads filtering after a deletion has spared some documents."""
 ALL: Final = (COLLECTIONS, DATABASES, COORDINATORS, DELETIONS, DELETED, KEYS)

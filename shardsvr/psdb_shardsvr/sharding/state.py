@@ -183,6 +183,12 @@ class ShardingState:
             reply["ownership"] = own.updated(row)
         return reply
 
+    async def fetch_outcome(self, ns: str, identifier: Any) -> Document:
+        """Fetch the `database`, and the `outcome` of a change, which is None while undecided."""
+        command = {"_configsvrGetOwnership": 1, "ns": ns, "shard": self._identity.shard_name}
+        reply: Document = await self._peers.config.command("admin", {**command, "id": identifier})
+        return reply
+
     def store_ownership(self, unit: WriteUnit, ns: str, row: Document | None) -> None:
         """Write fetched ownership in a write unit, unless the stored ownership is newer."""
         known = self.ownership(ns)

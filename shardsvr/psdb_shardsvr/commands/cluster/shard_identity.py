@@ -20,6 +20,7 @@ from psdb_shardsvr.core.shard_identity import (
 )
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration import stranded
+from psdb_shardsvr.migration.database_recipient import settle_copies
 from psdb_shardsvr.resharding.recipient import PREFIX
 from psdb_shardsvr.sharding import documents
 from psdb_store.engine import Engine
@@ -89,7 +90,7 @@ async def set_security(request: Request[Member]) -> Reply:
 
 
 def _delete_metadata(engine: Engine, unit: WriteUnit) -> None:
-    for name in documents.ALL:
+    for name in (*documents.ALL, documents.COPIES):
         collection = engine.collection("config", name)
         if collection is not None:
             for record in collection.scan(None, collection.count):
@@ -109,6 +110,7 @@ async def may_leave(request: Request[Member]) -> Reply:
     for row in state.records.all(documents.COLLECTIONS):
         if await stranded.has_stranded(request.node.migrations, row["_id"], request.op.yield_point):
             return {"mayLeave": False, "stranded": row["_id"]}
+    await settle_copies(request.node.migrations)
     busy = (
         request.node.migrations.donating is not None
         or request.node.migrations.incoming

@@ -71,6 +71,9 @@ def _busy() -> MongoError:
 
 async def receive_start(request: Request[Member]) -> Reply:
     """Start receiving a range from another shard."""
+    await database_recipient.clear_way(
+        request.node.migrations, request.args["ns"], request.args["uuid"]
+    )
     await recipient.start(request.node.migrations, request.args)
     return {}
 
@@ -116,9 +119,10 @@ async def arrive(request: Request[Member]) -> Reply:
     if args["step"] == "begin":
         await database_recipient.expect_database(request.node.migrations, args)
     elif args["step"] == "end":
-        database_recipient.end_transfer(request.node.migrations, args)
+        request.node.migrations.arrivals.end(args["database"], args["id"])
     else:
-        await database_recipient.discard_copies(request.node.migrations, args)
+        request.node.migrations.arrivals.end(args["database"], args["id"])
+        await database_recipient.settle_copies(request.node.migrations)
     return {}
 
 
@@ -142,6 +146,7 @@ async def make_part(request: Request[Member]) -> Reply:
     if "id" in args:
         await database_recipient.make_copy(request.node.migrations, args)
     else:
+        await database_recipient.clear_way(request.node.migrations, args["ns"], args["uuid"])
         definition = args["uuid"], args["options"], args["indexes"]
         await make_collection(request.node.migrations, args["ns"], *definition)
     return {}
@@ -174,15 +179,7 @@ async def drop_database_part(request: Request[Member]) -> Reply:
     """Drop the local part of a database and its version, unless that drop has already ended."""
     member, db = request.node, request.args["database"]
     state, found = member.sharding, member.engine.collections(db)
-    reply = await request.node.peers.config.command(
-        "admin",
-        {
-            "_configsvrGetOwnership": 1,
-            "ns": db,
-            "shard": member.identity.shard_name,
-            "id": request.args["id"],
-        },
-    )
+    reply = await state.fetch_outcome(db, request.args["id"])
     if reply.get("outcome") is not None:
         raise MongoError(
             Code.CONFLICTING_OPERATION_IN_PROGRESS, f"this drop of database {db} has already ended"

@@ -1,0 +1,52 @@
+"""A move deletes what it made, and nothing else."""
+
+from __future__ import annotations
+
+from unittest.mock import AsyncMock, patch
+
+import pytest
+
+from sim.operations.scripted import DB, NS, B, scripted
+from sim.protocol.steps import held, numbered, stored
+
+
+async def interrupt_move(cluster):
+    """Leave copies on `B`, which is down when the move is aborted. Then delete some originals."""
+    await cluster.data(insert="c", documents=numbered(range(20)))
+    recipient, move = cluster.primary(B), cluster.reply("admin", movePrimary=DB, to=B)
+    async with held(cluster, recipient, "_shardsvrArrive", move, skip=1) as task:
+        recipient.power_cut()
+    assert not task.result()["ok"]
+    await recipient.start()
+    await cluster.until(lambda: recipient.member.is_primary)
+    await cluster.data(delete="c", deletes=[{"q": {"k": {"$gte": 15}}, "limit": 0}])
+
+
+@scripted
+async def test_a_restarted_recipient_drops_its_copies(cluster):
+    await interrupt_move(cluster)
+    await cluster.until(lambda: cluster.part(B) is None)
+    await cluster.admin(movePrimary=DB, to=B)
+    records = cluster.primary(B).member.sharding.records
+    await cluster.until(lambda: not records.all("movePrimaryCopies"))
+    assert await stored(cluster) == numbered(range(15))
+
+
+@pytest.mark.parametrize("move", ["chunk", "renamed", "database", "collection"])
+@scripted
+async def test_a_copy_without_a_record_is_not_adopted(cluster, move):
+    with patch("psdb_shardsvr.migration.leftovers.record", AsyncMock()):
+        await interrupt_move(cluster)
+    assert cluster.part(B).count == 20
+    if move == "chunk":
+        await cluster.admin(shardCollection=NS, key={"_id": 1})
+        await cluster.admin(moveRange=NS, min={"_id": 10}, toShard=B)
+    elif move == "collection":
+        await cluster.admin(moveCollection=NS, toShard=B)
+    elif move == "database":
+        await cluster.admin(movePrimary=DB, to=B)
+    else:
+        await cluster.admin(renameCollection=NS, to="d.new")
+        await cluster.admin(movePrimary=DB, to=B)
+        await cluster.admin(renameCollection="d.new", to=NS)
+    assert await stored(cluster) == numbered(range(15))
