@@ -45,6 +45,7 @@ from psdb_shardsvr.coordination.coordinator import (
     database_and_own_lock,
 )
 from psdb_shardsvr.migration import stranded
+from psdb_shardsvr.migration.definitions import in_the_way
 from psdb_shardsvr.resharding.recipient import temporary_ns
 
 _ATTEMPTS: Final = 100
@@ -118,7 +119,7 @@ class Resharding(Coordinator[ClusterContext]):
         attempt = await self.new_attempt(blocked=[row["_id"] for row in cluster.store.shards()])
         self._transfer = transfer = Transfer(source, attempt, self.document["key"], parts)
         await participants.check_upgraded(self)
-        await self._check_nothing_stranded()
+        await self._check_nothing_stranded(source)
         for shard in sorted({source.primary, *transfer.recipients}):
             await participants.command_on(
                 cluster,
@@ -141,10 +142,19 @@ class Resharding(Coordinator[ClusterContext]):
         self._enter("committing")
         self._commit(source, attempt, parts)
 
-    async def _check_nothing_stranded(self) -> None:
+    async def _check_nothing_stranded(self, source: Source) -> None:
         """Refuse to replace a collection with documents that no donor owns and would copy."""
         command = {"_shardsvrCountStranded": 1, "ns": self.ns}
         for shard in [row["_id"] for row in self.context.store.shards()]:
+            part = await participants.command_on(
+                self.context, shard, {"_shardsvrDescribePart": 1, "ns": self.ns}
+            )
+            if (
+                shard not in source.parts
+                and part.get("count")
+                and part["uuid"] != source.first["uuid"]
+            ):
+                raise in_the_way(self.ns, shard)
             try:
                 reply = await participants.command_on(self.context, shard, command)
             except MongoError as error:

@@ -50,3 +50,19 @@ async def test_a_copy_without_a_record_is_not_adopted(cluster, move):
         await cluster.admin(movePrimary=DB, to=B)
         await cluster.admin(renameCollection="d.new", to=NS)
     assert await stored(cluster) == numbered(range(15))
+
+
+@scripted
+async def test_a_recipient_keeps_its_own_collections(cluster):
+    await cluster.data(insert="c", documents=numbered([1]))
+    direct = cluster.direct(cluster.primary(B))
+    for name in ("c", "own"):
+        await direct.command(DB, {"insert": name, "documents": numbered([2])})
+    for move in ({"movePrimary": DB, "to": B}, {"moveCollection": NS, "toShard": B}):
+        assert (
+            f"{B} has another collection {NS}" in (await cluster.reply("admin", **move))["errmsg"]
+        )
+    await direct.command("admin", {"renameCollection": NS, "to": "d.kept"})
+    await cluster.admin(movePrimary=DB, to=B)
+    found = [await stored(cluster, name) for name in ("c", "own", "kept")]
+    assert found == [numbered([1]), numbered([2]), numbered([2])]
