@@ -17,7 +17,12 @@ from psdb_configsvr.catalog import chunks, routing, sharding_catalog
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.shard_keys import initial_chunks, time_series
-from psdb_configsvr.shard_keys.key_indexes import default_collation, index_for, usable_index
+from psdb_configsvr.shard_keys.key_indexes import (
+    check_unique_indexes,
+    default_collation,
+    index_for,
+    usable_index,
+)
 from psdb_configsvr.shards.participants import (
     block,
     check_not_fenced,
@@ -129,9 +134,12 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     primary = (await sharding_catalog.database(cluster, split_namespace(ns)[0], None))["primary"]
     await prepare(cluster, ns, pattern, args, primary)
     identifier = await block(change, [primary])
-    part = await command_on(cluster, primary, {"_shardsvrDescribePart": 1, "ns": ns})
+    part = await command_on(
+        cluster, primary, {"_shardsvrDescribePart": 1, "ns": ns, "settled": True}
+    )
     if not part["exists"]:
         raise AttemptAbortedError  # dropped concurrently
+    check_unique_indexes(ns, pattern, part)  # one may have been begun since `prepare`
     new_chunks = initial_chunks.initial_chunks_for(
         cluster.store, ns, pattern, args, primary, part["uuid"], is_empty=not part["count"]
     )

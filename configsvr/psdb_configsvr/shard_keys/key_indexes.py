@@ -9,13 +9,9 @@ from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_query.describe import text_of
 
 
-def usable_index(ns: str, pattern: KeyPattern, part: Document, *, unique: bool) -> bool:
-    """Return whether an existing index supports the shard key.
-
-    Raises InvalidOptions (72) if the shards could not enforce one of the unique indexes.
-    """
-    found = False
-    for spec in part["indexes"]:
+def check_unique_indexes(ns: str, pattern: KeyPattern, part: Document) -> None:
+    """Raise InvalidOptions (72) if shards could not enforce an index, even an unfinished one."""
+    for spec in (*part["indexes"], *part.get("buildingIndexes", ())):
         collation = spec.get("collation", {})
         is_unique = spec.get("unique") or spec.get("prepareUnique")
         if is_unique and not pattern.permits_unique_index(spec["key"], collation):
@@ -26,6 +22,13 @@ def usable_index(ns: str, pattern: KeyPattern, part: Document, *, unique: bool) 
                 f"collation {text_of(collation)}. Uniqueness can't be maintained unless shard key "
                 "is a prefix and has simple collation",
             )
+
+
+def usable_index(ns: str, pattern: KeyPattern, part: Document, *, unique: bool) -> bool:
+    """Return whether an index supports the shard key. Raises like `check_unique_indexes`."""
+    check_unique_indexes(ns, pattern, part)
+    found = False
+    for spec in part["indexes"]:
         good = pattern.is_supported_by(spec) and spec["name"] not in part["multikey"]
         if unique:
             exact = list(spec["key"]) == list(pattern.names)

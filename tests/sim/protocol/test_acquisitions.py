@@ -13,6 +13,8 @@ from sim.protocol.steps import (
     Transaction,
     client_of,
     drained,
+    fail_point,
+    held,
     is_waiting,
     numbered,
     on_two_shards,
@@ -168,3 +170,23 @@ async def test_an_unsatisfiable_write_concern_keeps_the_target_of_out(cluster):
     assert len(await drained(cluster.inner, await cluster.data(listCollections=1))) == 3
     reply = await cluster.reply(DB, aggregate="c", pipeline=[{"$merge": "target"}], **options)
     assert reply.get("codeName") == "UnsatisfiableWriteConcern"
+
+
+@pytest.mark.parametrize("is_finished", [False, True])
+@scripted
+async def test_a_collection_is_not_sharded_across_a_new_unique_index(cluster, is_finished):
+    await cluster.data(insert="c", documents=numbered(range(10)))
+    shard, sharding = (
+        cluster.primary(A),
+        cluster.reply("admin", shardCollection="d.c", key={"_id": 1}),
+    )
+    create = {"createIndexes": "c", "indexes": [{"key": {"k": 1}, "name": "k", "unique": True}]}
+    async with held(cluster, shard, "_shardsvrBlock", sharding) as task:
+        await fail_point(
+            cluster, shard, "hangAfterStartingIndexBuild", "off" if is_finished else "alwaysOn"
+        )
+        build = asyncio.ensure_future(client_of(cluster).command(DB, create))
+        assert await is_waiting(build) != is_finished
+    await fail_point(cluster, shard, "hangAfterStartingIndexBuild", "off")
+    assert task.result().get("codeName") == "InvalidOptions"
+    assert (await build)["numIndexesAfter"] == 2

@@ -227,6 +227,7 @@ async def describe_part(request: Request[Member]) -> Reply:
         "count": Int64(collection.count),
         "size": Int64(collection.data_size_bytes),
         "building": list(collection.building),
+        "buildingIndexes": [index.spec for index in collection.building.values()],
     }
 
 
