@@ -39,7 +39,7 @@ class CursorOwners:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._owners: dict[int, _Owner] = {}
-        self._streams: dict[int, dict[str, str]] = {}
+        self._streams: dict[int, tuple[object, dict[str, str]]] = {}
         self.seconds_left: dict[int, float] = {}
         self.total = 0
 
@@ -59,18 +59,20 @@ class CursorOwners:
         if not request.body.get("awaitData") and not self.is_change_stream(cursor):
             self.seconds_left[cursor] = left
 
-    def mark_change_stream(self, reply: bytes | None, latest_moves: dict[str, str]) -> None:
+    def mark_change_stream(
+        self, reply: bytes | None, topology: object, latest_moves: dict[str, str]
+    ) -> None:
         """Mark the cursor that a reply opens as a change stream on the cluster's only shard."""
         cursor = None if reply is None else cursor_id_of(reply)
         if cursor:
-            self._streams[cursor] = latest_moves
+            self._streams[cursor] = topology, latest_moves
 
-    def moves_before(self, cursor_id: int) -> dict[str, str]:
-        """Return `RoutingTable.latest_moves` as of the opening of a change stream."""
-        return self._streams.get(cursor_id, {})
+    def opened_under(self, cursor_id: int) -> tuple[object, dict[str, str]]:
+        """Return `RoutingTable.topology` and `latest_moves` as of a change stream's opening."""
+        return self._streams[cursor_id]
 
     def is_change_stream(self, cursor_id: int) -> bool:
-        """Return whether a cursor is a change stream, which must end if a shard is added."""
+        """Return whether a cursor is a change stream, which must end if the shards change."""
         return cursor_id in self._streams
 
     def owner(self, cursor_id: int) -> Shard | None:

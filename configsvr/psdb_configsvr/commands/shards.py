@@ -62,6 +62,7 @@ async def get_shards(request: Request[ConfigMember]) -> Reply:
     return {
         "shards": cluster.store.documents("shards"),
         "clusterId": request.node.cluster_id,
+        "hasRemoved": bool(removed),
         "lostUpTo": max(removed, default=""),
         "foreign": engines.for_routers(cluster.store),
     }

@@ -26,7 +26,7 @@ from psdb_server.peers.shards import Shard
 from psdb_server.prepared.parts import PreparedParts
 from psdb_wire.connectors import Connectors
 from psdb_wire.pool import ConnectionPool
-from psdb_world.hybrid_clock import HybridClock
+from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 
 CONFIG_DATABASES = frozenset({"admin", "config", "local"})
 REROUTE_CODES: Final = STALE_CODES | {int(Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD)}
@@ -107,6 +107,8 @@ class RoutingTable:
             token from which this cluster has its change events.
         sharded_views: Views known to be defined on sharded collections.
         pipelines: The statement cache for pipelines, which do not depend on a placement.
+        joined: The cluster time at which each shard was added.
+        has_removed: Whether a shard has ever been removed.
         events_lost_up_to: The resume token below which removed shards may have had events.
     """
 
@@ -135,6 +137,8 @@ class RoutingTable:
         self.pipelines = PreparedParts()
         self._last_maps: dict[str, ChunkMap] = {}
         self.events_lost_up_to = ""
+        self.joined: dict[str, int] = {}
+        self.has_removed = False
 
     # -- shards --------------------------------------------------------------------------------
 
@@ -168,6 +172,12 @@ class RoutingTable:
             self._channels.introduce(cluster_id)
         rows: list[Document] = reply["shards"]
         self.events_lost_up_to = reply.get("lostUpTo", "")
+        self.has_removed = bool(reply.get("hasRemoved") or self.events_lost_up_to)
+        self.joined = {
+            row["_id"]: timestamp_to_int(row["topologyTime"]) if "topologyTime" in row else 0
+            for row in rows
+            if "engine" not in row
+        }
         foreign: Document = reply.get("foreign", {})
         self.foreign_databases, self.returned_databases = (
             foreign.get("away", {}),
@@ -216,6 +226,11 @@ class RoutingTable:
         if not self._shards or not self.config.lacks_primary():
             await self.refresh_shards()
         return [(name, self._shards[name][1]) for name in sorted(self._shards)]
+
+    @property
+    def topology(self) -> object:
+        """A value that changes when a shard joins or leaves, even one with a reused name."""
+        return self.joined, self.events_lost_up_to
 
     def name_of(self, channel: Shard) -> str:
         """Return the name of a channel's shard, or "" if the shard has been removed."""

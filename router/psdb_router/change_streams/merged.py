@@ -40,7 +40,9 @@ class MergedEvents:
         must_pass: Whether the pipeline must also return that event.
     """
 
-    def __init__(self, ports: RouterPorts, pipeline: EventPipeline, env: Env, start: str) -> None:
+    def __init__(
+        self, ports: RouterPorts, pipeline: EventPipeline, env: Env, start: str, topology: object
+    ) -> None:
         """Prepare to return the events after the token `start`; `open` supplies the streams."""
         self._ports = ports
         self._known_moves = ports.routing.latest_moves
@@ -51,13 +53,14 @@ class MergedEvents:
         self._last_token = start
         self.resumed: str | None = None
         self.must_pass = False
-        self._names: list[str] = []
+        self._topology = topology
+        self._checked = start  # no other shard has events below this token
         self._streams: list[ShardStream] = []
         self._progress = asyncio.Event()
         self.exhausted = False
 
-    def open(self, names: list[str], streams: list[ShardStream]) -> None:
-        self._names, self._streams = names, streams
+    def open(self, streams: list[ShardStream]) -> None:
+        self._streams = streams
 
     def notify(self) -> None:
         """Wake `wait`, because a shard has made progress."""
@@ -68,7 +71,12 @@ class MergedEvents:
         """The token from which a client that has seen all returned events can resume."""
         if self.exhausted or not self._streams or self._move or self.resumed:
             return self._last_token
-        return max(self._last_token, min(_high_water_mark(stream) for stream in self._streams))
+        return max(self._last_token, min(self._checked, self._received))
+
+    @property
+    def _received(self) -> str:
+        """The token below which the known shards have no more events."""
+        return min(map(_high_water_mark, self._streams), default="")
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` events, or none if no event is ready."""
@@ -157,9 +165,11 @@ class MergedEvents:
 
         A shard that is still unknown after an event was committed can only have later events.
         """
-        names = [name for name, _ in await self._ports.routing.shards()]
-        if names != self._names:
+        received = self._received
+        await self._ports.routing.shards()
+        if self._ports.routing.topology != self._topology:
             raise shards_changed_error()
+        self._checked = received
         db = self._ports.passthrough.body["$db"]
         self._move = find_move(self._ports.routing, db, self._known_moves)
 
@@ -211,7 +221,10 @@ class MergedEvents:
         """
         if self._move and self._has_reached_move:
             raise moved_error(self._move[1])
-        if self.exhausted or milliseconds <= 0:
+        if self.exhausted:
+            return False
+        if milliseconds <= 0:
+            await self.check_shards()
             return False
         self._progress.clear()
         for stream in self._streams:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sim.operations.scripted import B, scripted
+from sim.operations.scripted import DB, A, B, C, scripted
 from sim.sharded import PORT
 
 
@@ -18,3 +18,37 @@ async def test_a_set_that_cannot_reach_a_shard_is_not_added(cluster):
     assert new.member.identity.shard_name is None
     cluster.fabric.heal()
     assert (await cluster.admin(**adding(new)))["shardAdded"] == "new"
+
+
+async def remove(cluster, *names):
+    for name in names:
+        await cluster.admin(removeShard=name)
+        assert (await cluster.admin(removeShard=name))["state"] == "completed"
+
+
+async def watch(cluster, **options):
+    return await cluster.reply(DB, aggregate="c", pipeline=[{"$changeStream": options}], cursor={})
+
+
+async def resumed(cluster, opened):
+    """Return the events of a stream that must ask its driver to resume it."""
+    more = await cluster.reply(DB, getMore=opened["cursor"]["id"], collection="c")
+    assert more.get("errorLabels") == ["ResumableChangeStreamError"]
+    again = await watch(cluster, resumeAfter=opened["cursor"]["postBatchResumeToken"])
+    events = []
+    for _ in range(3):
+        more = await cluster.data(getMore=again["cursor"]["id"], collection="c")
+        events += [event["operationType"] for event in more["cursor"]["nextBatch"]]
+    return events
+
+
+@scripted
+async def test_a_stream_notices_that_the_only_shard_was_replaced(cluster):
+    await remove(cluster, B, C)
+    await cluster.data(create="c")
+    opened = await watch(cluster)
+    await cluster.admin(addShard=cluster.host_of(B), name=B)
+    await cluster.admin(movePrimary=DB, to=B)
+    await remove(cluster, A)
+    await cluster.data(insert="c", documents=[{}])
+    assert await resumed(cluster, opened) == ["insert"]

@@ -37,6 +37,7 @@ async def open_stream(request: Request[Router]) -> Any:
     """Open a change stream: forwarded if there is one shard, otherwise merged from all shards."""
     router, body = request.node, request.body
     shards = await router.routing.shards()
+    topology = router.routing.topology
     if request.db in router.routing.foreign_databases:
         switch = router.routing.engine_switches.get(request.db, {})
         if (token := _requested_start(body)) and token < switch.get("resumableFrom", ""):
@@ -54,7 +55,7 @@ async def open_stream(request: Request[Router]) -> Any:
     if len(shards) == 1 and not is_from_removed:
         latest_moves = router.routing.latest_moves
         reply = await router.forwarder.forward(request, shards[0][1], None, opens_cursor=True)
-        router.owners.mark_change_stream(reply, latest_moves)
+        router.owners.mark_change_stream(reply, topology, latest_moves)
         return reply
     check_stream_read_concern(request.generic.read_concern.get("level"))
     if "cursor" not in body:
@@ -74,7 +75,7 @@ async def open_stream(request: Request[Router]) -> Any:
         for _, channel in shards:
             await ports.passthrough.run(channel, "admin", {"ping": 1, **_preference(body)})
     start = _start(router, pipeline)
-    source = MergedEvents(ports, pipeline, env, start["token"])
+    source = MergedEvents(ports, pipeline, env, start["token"], topology)
     if (after := pipeline.wanted.after) is not None and after.is_event and not is_from_removed:
         if not after.is_invalidate:
             source.resumed, start["stage"] = after.data, _resending(after.data)
@@ -230,7 +231,7 @@ async def _open_on_all(
             streams.append(ShardStream(passthrough, channel, db, collection, reply, source.notify))
         except (MongoError, asyncio.CancelledError) as error:
             failure = without_traceback(error)
-    source.open([name for name, _ in shards], streams)
+    source.open(streams)
     if failure is not None:
         raise failure
     await source.check_shards()
@@ -286,10 +287,12 @@ async def check_single_shard(router: Router, cursor_id: int, body: Document, rep
 
     It ends if its shard is no longer the only one, or at a move of its database to another engine.
     """
+    topology, moves = router.owners.opened_under(cursor_id)
     try:
-        if len(await router.routing.shards()) > 1:
+        await router.routing.shards()
+        if router.routing.topology != topology:
             raise with_stream_label(shards_changed_error())
-        move = find_move(router.routing, body["$db"], router.owners.moves_before(cursor_id))
+        move = find_move(router.routing, body["$db"], moves)
         if move is None:
             return reply
         end, db = move
