@@ -46,7 +46,8 @@ class CatalogRepair:
             is_listed = self._config.find("config.shards", name) is not None
             has_identity = shard.find(_IDENTITY, SHARD_IDENTITY) is not None
             if has_identity and not is_listed:
-                row = {"_id": name, "host": hosts[name], "state": 1, "topologyTime": self._now}
+                joined = Timestamp(1, 1)  # unknown, so change streams must read its whole log
+                row = {"_id": name, "host": hosts[name], "state": 1, "topologyTime": joined}
                 self._config.put("config.shards", row)
             elif is_listed and not has_identity:
                 identity = {"shardName": name, "configsvrConnectionString": config_host}

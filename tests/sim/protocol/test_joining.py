@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from sim.operations.scripted import DB, A, B, C, scripted
 from sim.sharded import PORT
 
@@ -50,5 +52,17 @@ async def test_a_stream_notices_that_the_only_shard_was_replaced(cluster):
     await cluster.admin(addShard=cluster.host_of(B), name=B)
     await cluster.admin(movePrimary=DB, to=B)
     await remove(cluster, A)
+    await cluster.data(insert="c", documents=[{}])
+    assert await resumed(cluster, opened) == ["insert"]
+
+
+@scripted
+async def test_a_stream_omits_what_a_set_did_before_it_joined(cluster):
+    await cluster.data(create="c")
+    opened, new = await watch(cluster), await cluster.other_set("new")
+    await asyncio.sleep(2)  # the set's clock passes the stream's start
+    for command in ({"insert": "c", "documents": [{}]}, {"dropDatabase": 1}):
+        await cluster.direct(new).command(DB, command)
+    await cluster.admin(**adding(new))
     await cluster.data(insert="c", documents=[{}])
     assert await resumed(cluster, opened) == ["insert"]

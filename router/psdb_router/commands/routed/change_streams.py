@@ -13,6 +13,7 @@ from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.identifiers import resume_tokens
 from psdb_query.event_pipeline import EventPipeline
 from psdb_query.stages.events.change_stream import NAME, check_stream_read_concern
+from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.change_streams.merged import MergedEvents, find_move, shards_changed_error
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.foreign.change_streams import moved_error, truncate_batch
@@ -27,7 +28,7 @@ from psdb_server.dispatch.replies import close_body, cursor_elements, document_e
 from psdb_server.peers.shards import Shard
 from psdb_server.sessions.cursors import Cursor, batch_size_of
 from psdb_wire.frames import build_op_msg, parse
-from psdb_world.hybrid_clock import timestamp_to_int
+from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
 _AWAIT_MS_DEFAULT: Final = 1000
 _STARTS: Final = ("resumeAfter", "startAfter", "startAtOperationTime")
@@ -52,7 +53,8 @@ async def open_stream(request: Request[Router]) -> Any:
         body = request.body = {**body, "cursor": {"batchSize": 0}}
         request.message = with_body(request.message, body)
     is_from_removed = _may_be_from_removed_shard(router, body)
-    if len(shards) == 1 and not is_from_removed:
+    later = _joined_since(router.routing, _requested_start(body))
+    if len(shards) == 1 and not is_from_removed and not later:
         latest_moves = router.routing.latest_moves
         reply = await router.forwarder.forward(request, shards[0][1], None, opens_cursor=True)
         router.owners.mark_change_stream(reply, topology, latest_moves)
@@ -82,15 +84,32 @@ async def open_stream(request: Request[Router]) -> Any:
             source.must_pass = await _checks_resumed_event(router, pipeline)
         elif not await _has_invalidation(ports.passthrough, pipeline, after.data, shards):
             source.resumed = after.data
-    command = _shard_command(ports.passthrough, start["stage"], pipeline)
+    commands = {
+        channel: _shard_command(ports.passthrough, later.get(shard, start["stage"]), pipeline)
+        for shard, channel in shards
+    }
     try:
-        await _open_on_all(ports.passthrough, source, request.db, command, shards)
+        await _open_on_all(ports.passthrough, source, request.db, commands)
         cursor, batch = await open_cursor(request, ns, source, size, is_stream=True)
         cursor.tailable = cursor.await_data = True
         return await _reply(router, cursor, batch, b"firstBatch", size)
     except BaseException:
         await source.close()
         raise
+
+
+def _joined_since(routing: RoutingTable, start: str | None) -> dict[str, Document]:
+    """Return the `$changeStream` option for each shard that was added after a stream's start.
+
+    Its earlier log is not the cluster's, and may show the drop of a database of the same name. The
+    first shard is the exception, so that a stream survives the conversion of its replica set.
+    """
+    first = 0 if routing.has_removed else min(routing.joined.values(), default=0)
+    return {
+        shard: {"startAtOperationTime": int_to_timestamp(at)}
+        for shard, at in routing.joined.items()
+        if start is not None and at > first and start < resume_tokens.high_water_mark(at)
+    }
 
 
 def _may_be_from_removed_shard(router: Router, body: Document) -> bool:
@@ -211,20 +230,17 @@ def _shard_command(passthrough: Passthrough, start: Document, pipeline: EventPip
 
 
 async def _open_on_all(
-    passthrough: Passthrough,
-    source: MergedEvents,
-    db: str,
-    command: Document,
-    shards: list[tuple[str, Shard]],
+    passthrough: Passthrough, source: MergedEvents, db: str, commands: dict[Shard, Document]
 ) -> None:
     """Open a cursor on each shard, then verify that the list of shards has not changed."""
-    collection = _collection_of(command)
+    collection = _collection_of(passthrough.body)
     replies = await asyncio.gather(
-        *(passthrough.send(channel, db, command) for _, channel in shards), return_exceptions=True
+        *(passthrough.send(channel, db, command) for channel, command in commands.items()),
+        return_exceptions=True,
     )
     streams: list[ShardStream] = []
     failure: BaseException | None = None
-    for (_, channel), reply in zip(shards, replies, strict=True):
+    for channel, reply in zip(commands, replies, strict=True):
         try:
             if isinstance(reply, BaseException):
                 raise reply
