@@ -76,7 +76,8 @@ async def make_copy(migrations: Migrations, args: Document) -> None:
         if ns not in arrival.made:
             await leftovers.clear_way(migrations, ns, args["uuid"], keeps_empty=False)
             await leftovers.record(migrations, args["id"], ns, args["uuid"])
-            await make_collection(migrations, ns, args["uuid"], args["options"], args["indexes"])
+            definition = args["uuid"], args["options"], args["indexes"]
+            await make_collection(migrations, ns, *definition, taken=Code.NAMESPACE_EXISTS)
             arrival.made.add(ns)
 
 

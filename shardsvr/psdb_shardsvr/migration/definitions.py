@@ -27,11 +27,18 @@ def secondary_indexes(collection: Collection) -> list[Document]:
 
 
 async def make_collection(
-    migrations: Migrations, ns: str, uuid: Any, options: Document, indexes: list[Document]
+    migrations: Migrations,
+    ns: str,
+    uuid: Any,
+    options: Document,
+    indexes: list[Document],
+    *,
+    taken: Code = Code.INVALID_UUID,
 ) -> Collection:
     """Create or alter the local part of a collection, so that it has exactly this definition.
 
-    Raises OperationFailed (96) if it owns chunks, and its definition is unfit for the data.
+    Raises OperationFailed (96) if it owns chunks, and its definition is unfit for the data, and
+    an error with the code `taken` if another collection has the name.
     """
     engine, change = migrations.storage.engine, migrations.catalog.change
     db, _, name = ns.partition(".")
@@ -39,7 +46,7 @@ async def make_collection(
     collection = engine.collection(db, name)
     if collection is not None and bytes(collection.uuid) != bytes(uuid):
         if collection.count or collection.is_view:
-            raise in_the_way(ns, migrations.identity.shard_name)
+            raise in_the_way(ns, migrations.identity.shard_name, taken)
         await change(engine.drop_collection(collection, "migration"))
         collection = None
     if collection is None:
@@ -57,10 +64,10 @@ async def make_collection(
     return collection
 
 
-def in_the_way(ns: str, shard: str | None) -> MongoError:
+def in_the_way(ns: str, shard: str | None, code: Code = Code.INVALID_UUID) -> MongoError:
     """Return the error for a collection that a move has not made, and therefore must not drop."""
     return MongoError(
-        Code.INVALID_UUID,
+        code,
         f"shard {shard} has another collection {ns}, which is not the cluster's. Connect to that "
         "shard, and rename or drop it there",
     )

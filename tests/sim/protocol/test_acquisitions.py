@@ -7,13 +7,13 @@ import asyncio
 import pytest
 
 from psdb_base.errors import MongoError
+from psdb_store.indexes import builds
 from sim.operations.scripted import DB, A, B, C, scripted
 from sim.protocol.steps import (
     TRANSIENT,
     Transaction,
     client_of,
     drained,
-    fail_point,
     held,
     is_waiting,
     numbered,
@@ -174,7 +174,13 @@ async def test_an_unsatisfiable_write_concern_keeps_the_target_of_out(cluster):
 
 @pytest.mark.parametrize("is_finished", [False, True])
 @scripted
-async def test_a_collection_is_not_sharded_across_a_new_unique_index(cluster, is_finished):
+async def test_a_collection_is_not_sharded_across_a_new_unique_index(
+    cluster, is_finished, monkeypatch
+):
+    async def slowly(*arguments, build=builds.build):
+        await asyncio.sleep(0 if is_finished else 5)
+        await build(*arguments)
+
     await cluster.data(insert="c", documents=numbered(range(10)))
     shard, sharding = (
         cluster.primary(A),
@@ -182,11 +188,8 @@ async def test_a_collection_is_not_sharded_across_a_new_unique_index(cluster, is
     )
     create = {"createIndexes": "c", "indexes": [{"key": {"k": 1}, "name": "k", "unique": True}]}
     async with held(cluster, shard, "_shardsvrBlock", sharding) as task:
-        await fail_point(
-            cluster, shard, "hangAfterStartingIndexBuild", "off" if is_finished else "alwaysOn"
-        )
+        monkeypatch.setattr(builds, "build", slowly)
         build = asyncio.ensure_future(client_of(cluster).command(DB, create))
         assert await is_waiting(build) != is_finished
-    await fail_point(cluster, shard, "hangAfterStartingIndexBuild", "off")
     assert task.result().get("codeName") == "InvalidOptions"
     assert (await build)["numIndexesAfter"] == 2

@@ -15,7 +15,7 @@ async def interrupt_move(cluster):
     await cluster.data(insert="c", documents=numbered(range(20)))
     recipient, move = cluster.primary(B), cluster.reply("admin", movePrimary=DB, to=B)
     async with held(cluster, recipient, "_shardsvrArrive", move, skip=1) as task:
-        recipient.power_cut()
+        recipient.cut_power()
     assert not task.result()["ok"]
     await recipient.start()
     await cluster.until(lambda: recipient.member.is_primary)
