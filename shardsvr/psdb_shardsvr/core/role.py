@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from psdb_base.documents.values import Document
+
 
 class ReplicationRole:
     """Whether this member is the primary. A plain instance describes a standalone server.
@@ -20,3 +22,6 @@ class ReplicationRole:
     def write_concern_obstacle(self, w: object) -> str:
         """On a primary, return why writes cannot meet a concern other than "majority", or ""."""
         return "" if w in (0, 1) else "it is a standalone"
+
+    async def ask_primary(self, command: Document) -> None:
+        """On a secondary, have the primary run an internal command, if it answers promptly."""

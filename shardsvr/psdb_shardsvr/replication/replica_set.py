@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -46,6 +47,7 @@ from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 _NOT_SERVING: Final = "not in primary or recovering state"
+_ASK_SECONDS: Final = 1.0
 
 
 class ReplicaSet(ReplicaSetState):
@@ -383,6 +385,11 @@ class ReplicaSet(ReplicaSetState):
             check_write(request.db, target, request.command.name)
         elif OPLOG in (target, request.args.get("collection")) or target is None:
             self.local.measure()
+
+    async def ask_primary(self, command: Document) -> None:
+        if (leader := self.leader) is not None:
+            with suppress(MongoError):
+                await self.transport.peers.request(leader.host, command, _ASK_SECONDS)
 
     def write_concern_obstacle(self, w: object) -> str:
         return diagnosis.write_concern_obstacle(self, w)

@@ -144,18 +144,18 @@ class ShardVersionCheck:
                 raise problem
             refreshes += 1
             if not self._role.is_primary:
-                await self._wait_to_apply(ns)
+                await self._wait_to_apply(ns, routed)
             elif self._identity.config_host is None:
                 raise problem  # this shard was removed, so the sender's routing is stale
             else:
                 await self._state.refresh(ns)  # fails if the config server is unreachable
 
-    async def _wait_to_apply(self, ns: str) -> None:
-        """Give a secondary that is behind the requested version a moment to apply it."""
-        before = self._state.records.get(names.COLLECTIONS, ns)
+    async def _wait_to_apply(self, ns: str, routed: RoutingMetadata) -> None:
+        """Refresh a secondary, whose metadata changes only when its primary logs a refresh."""
+        await self._role.ask_primary({"_shardsvrRefresh": 1, "namespaces": [ns]})
         for _ in range(_APPLY_POLLS):
             await asyncio.sleep(_APPLY_SECONDS)
-            if self._state.records.get(names.COLLECTIONS, ns) is not before:
+            if self.mismatch(ns, routed) is None or not self._may_be_stale(ns, routed):
                 return
 
     def mismatch(self, ns: str, routed: RoutingMetadata) -> MongoError | None:

@@ -66,3 +66,12 @@ async def test_a_stream_omits_what_a_set_did_before_it_joined(cluster):
     await cluster.admin(**adding(new))
     await cluster.data(insert="c", documents=[{}])
     assert await resumed(cluster, opened) == ["insert"]
+
+
+@scripted(members=2)
+async def test_a_secondary_serves_the_data_that_its_set_has_brought(cluster):
+    await remove(cluster, C)
+    await cluster.direct(cluster.primary(C)).command("own", {"insert": "c", "documents": [{}]})
+    await cluster.admin(addShard=cluster.host_of(C), name=C)
+    count = {"count": "c", "$readPreference": {"mode": "secondary"}}
+    assert (await cluster.inner.command("own", count))["n"] == 1
