@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
+
+import pytest
 
 from sim.operations.scripted import DB, A, B, C, scripted
 from sim.sharded import PORT
@@ -75,3 +78,36 @@ async def test_a_secondary_serves_the_data_that_its_set_has_brought(cluster):
     await cluster.admin(addShard=cluster.host_of(C), name=C)
     count = {"count": "c", "$readPreference": {"mode": "secondary"}}
     assert (await cluster.inner.command("own", count))["n"] == 1
+
+
+@pytest.mark.parametrize("is_first", [False, True])
+@scripted
+async def test_a_joining_set_and_its_cluster_agree_on_settings(cluster, is_first):
+    if is_first:
+        store = cluster.primary().member.cluster.store
+        store.write([], [("databases", DB), *(("shards", name) for name in (A, B, C))])
+    direct = cluster.direct(new := await cluster.other_set("new"))
+    for command in (
+        {
+            "setClusterParameter": {
+                "changeStreamOptions": {"preAndPostImages": {"expireAfterSeconds": 5}}
+            }
+        },
+        {
+            "setQuerySettings": {"find": "c", "filter": {"a": 1}, "$db": DB},
+            "settings": {"reject": True},
+        },
+        {"setDefaultRWConcern": 1, "defaultReadConcern": {"level": "majority"}},
+        {"setUserWriteBlockMode": 1, "global": True},
+    ):
+        await direct.command("admin", command)
+    await cluster.admin(**adding(new))
+    for client in (cluster.inner, direct):
+        ask = partial(cluster.reply, "admin", client)
+        (row,) = (await ask(getClusterParameter="changeStreamOptions"))["clusterParameters"]
+        assert row["preAndPostImages"] == {"expireAfterSeconds": 5 if is_first else "off"}
+        shapes = await ask(aggregate=1, pipeline=[{"$querySettings": {}}], cursor={})
+        assert len(shapes["cursor"]["firstBatch"]) == is_first
+        assert (await ask(getDefaultRWConcern=1))["defaultReadConcern"] == {"level": "local"}
+    await cluster.admin(enableSharding="there", primaryShard="new")
+    assert (await cluster.reply("there", insert="c", documents=[{}])).get("n") == 1

@@ -9,8 +9,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
 from psdb_base.sharding.shard_map import shard_map_reply
 from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.joining_settings import align_settings
 from psdb_router.catalog.write_block import check_writable, check_write_block
-from psdb_router.commands.admin.settings import copy_settings_to
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace
@@ -38,7 +38,8 @@ async def on_config(request: Request[Router]) -> Document:
             router.routing.forget(target)
     await router.routing.refresh_shards()
     if request.command.name == "addShard" and reply["shardAdded"] not in router.routing.engines:
-        await copy_settings_to(router, await router.routing.shard(reply["shardAdded"]))
+        routing, shard = router.routing, await router.routing.shard(reply["shardAdded"])
+        await align_settings(routing.config, shard, is_first=len(routing.joined) == 1)
     return without_times(reply)
 
 
