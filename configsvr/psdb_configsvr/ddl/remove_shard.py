@@ -128,7 +128,7 @@ async def _unregister(cluster: ClusterContext, row: Document) -> bool:
 async def clear_identity(cluster: ClusterContext, host: str) -> None:
     """Have an unregistered shard forget this cluster. If it is unreachable, `addShard` does."""
     try:
-        await cluster.peers.peer(host).command("admin", {"_shardsvrClearIdentity": 1})
+        await cluster.peers.peer(host).command("admin", {"_shardsvrClearIdentity": "afterReaders"})
     except MongoError as error:
         cluster.log.warning(
             21923, "Failed to clear the identity of a removed shard", error=str(error)

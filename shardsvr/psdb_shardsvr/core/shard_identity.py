@@ -15,6 +15,7 @@ from psdb_wire.connectors import addresses
 VERSION_COLLECTION: Final = "system.version"
 SHARD_IDENTITY: Final = "shardIdentity"
 TWO_SHARDS: Final = "hasTwoOrMoreShards"
+LEAVING: Final = "leaving"
 _KEY: Final = order.key(SHARD_IDENTITY)
 _VERSION_KEY: Final = order.key(1)
 
@@ -66,6 +67,11 @@ class ShardIdentity:
     def is_shard(self) -> bool:
         """Whether clients reach this member through a router, whose errors it therefore reports."""
         return self._is_config_server or self.shard_name is not None
+
+    @property
+    def is_leaving(self) -> bool:
+        """Whether the shard has been removed, and keeps its identity for its remaining readers."""
+        return LEAVING in self._document()
 
     @property
     def has_had_two_shards(self) -> bool:

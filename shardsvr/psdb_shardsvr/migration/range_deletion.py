@@ -21,7 +21,7 @@ from psdb_server.dispatch.operations import Operations
 from psdb_server.parameters import Parameters
 from psdb_server.sessions.cursors import Cursors
 from psdb_shardsvr.core.role import ReplicationRole
-from psdb_shardsvr.migration import database_recipient, recipient, stranded
+from psdb_shardsvr.migration import database_recipient, departure, recipient, stranded
 from psdb_shardsvr.migration.cloning import records_in
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.orphans import delete_orphans
@@ -123,6 +123,9 @@ class RangeDeleter:
             ):
                 async with migrations.storage.fsync_lock.background_write():
                     await database_recipient.settle_copies(migrations)
+            if migrations.identity.is_leaving:
+                async with migrations.storage.fsync_lock.background_write():
+                    await departure.finish(migrations)
         except MongoError as error:
             migrations.sharding.log.warning(
                 22065, "Failed to drop leftover copies", error=str(error)

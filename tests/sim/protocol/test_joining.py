@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 from sim.operations.scripted import DB, A, B, C, scripted
+from sim.protocol.steps import drained, numbered
 from sim.sharded import PORT
 
 
@@ -111,3 +112,21 @@ async def test_a_joining_set_and_its_cluster_agree_on_settings(cluster, is_first
         assert (await ask(getDefaultRWConcern=1))["defaultReadConcern"] == {"level": "local"}
     await cluster.admin(enableSharding="there", primaryShard="new")
     assert (await cluster.reply("there", insert="c", documents=[{}])).get("n") == 1
+
+
+@pytest.mark.parametrize("shard", [B, "config"])
+@scripted
+async def test_a_cursor_outlives_the_removal_of_its_shard(cluster, shard):
+    leave = {"removeShard": B}
+    if shard == "config":
+        await cluster.admin(transitionFromDedicatedConfigServer=1)
+        leave = {"transitionToDedicatedConfigServer": 1}
+    await cluster.shard(documents := numbered(range(2000)))
+    await cluster.move(0, shard)
+    opened = await cluster.data(find="c", sort={"k": 1}, batchSize=2)
+    await cluster.move(0, C)
+    assert [(await cluster.admin(**leave))["state"] for _ in range(2)] == ["started", "completed"]
+    assert await drained(cluster.inner, opened) == documents
+    member = (cluster.primary(B) if shard == B else cluster.primary()).member
+    await cluster.until(lambda: member.identity.shard_name is None)
+    assert member.engine.collections(DB) == []

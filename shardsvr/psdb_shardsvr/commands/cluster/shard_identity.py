@@ -19,12 +19,10 @@ from psdb_shardsvr.core.shard_identity import (
     is_of_cluster,
 )
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.migration import stranded
+from psdb_shardsvr.migration import departure, stranded
 from psdb_shardsvr.migration.database_recipient import settle_copies
 from psdb_shardsvr.resharding.recipient import PREFIX
 from psdb_shardsvr.sharding import documents
-from psdb_store.engine import Engine
-from psdb_store.write_unit import WriteUnit
 from psdb_world.hybrid_clock import timestamp_to_int
 
 
@@ -33,10 +31,16 @@ async def set_identity(request: Request[Member]) -> Reply:
 
     Raises IllegalOperation (20) if the server lacks the role or belongs to another cluster.
     """
+    async with request.node.coordinators.lock(departure.IDENTITY_LOCK):
+        return await _set_identity(request)
+
+
+async def _set_identity(request: Request[Member]) -> Reply:
     member, sender = request.node, request.connection.cluster_id
     name, config = request.args["shardName"], request.args.get("configsvrConnectionString")
     identity = member.identity
-    if (identity.shard_name, identity.config_host, identity.cluster_id) == (name, config, sender):
+    known = identity.shard_name, identity.config_host, identity.cluster_id
+    if known == (name, config, sender) and not identity.is_leaving:
         return {}
     collection = await member.catalog.for_write("admin", VERSION_COLLECTION)
     if identity.shard_name is None:
@@ -61,7 +65,7 @@ async def set_identity(request: Request[Member]) -> Reply:
         document["configsvrConnectionString"] = config
     with member.engine.unit() as unit:
         if identity.shard_name is None:  # an operator may have deleted only its former identity
-            _delete_metadata(member.engine, unit)
+            departure.delete_metadata(member.engine, unit)
         unit.put(collection, document)
         unit.commit()
     return {}
@@ -89,14 +93,6 @@ async def set_security(request: Request[Member]) -> Reply:
     return {}
 
 
-def _delete_metadata(engine: Engine, unit: WriteUnit) -> None:
-    for name in (*documents.ALL, documents.COPIES):
-        collection = engine.collection("config", name)
-        if collection is not None:
-            for record in collection.scan(None, collection.count):
-                unit.delete(collection, record)
-
-
 async def data_size(request: Request[Member]) -> Reply:
     """Return the size of the users' documents on this shard."""
     collections = request.node.engine.catalog.all()
@@ -121,25 +117,8 @@ async def may_leave(request: Request[Member]) -> Reply:
 
 
 async def clear_identity(request: Request[Member]) -> Reply:
-    """Remove the shard identity, the sharding metadata and the sharded collections.
-
-    All ranges have migrated away, so these collections contain only orphans. One with stranded
-    documents is kept: a shard that was unreachable during its removal has not been checked.
-    """
-    member = request.node
-    for row in member.sharding.records.all(documents.COLLECTIONS):
-        db, _, name = row["_id"].partition(".")
-        part = member.engine.collection(db, name)
-        own = member.sharding.ownership(row["_id"])
-        if part is not None and own is not None and not own.ranges:
-            if await stranded.has_stranded(member.migrations, part.ns, request.op.yield_point):
-                continue
-            await member.catalog.change(member.engine.drop_collection(part, "migration"))
-    collection = await member.catalog.for_write("admin", VERSION_COLLECTION)
-    with member.engine.unit() as unit:
-        unit.remove(collection, SHARD_IDENTITY)
-        _delete_metadata(member.engine, unit)
-        unit.commit()
+    """Leave the cluster: at once, or with the value `afterReaders`, which older shards ignore."""
+    await departure.begin(request.node.migrations, awaits_readers=request.target == "afterReaders")
     return {}
 
 
