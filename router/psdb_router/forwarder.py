@@ -2,41 +2,58 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any
 
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import CHECK, pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
 from psdb_router.catalog.attempts import note_confirmed
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.catalog.stale_retry import stale_placement
 from psdb_router.cursors import CursorOwners
 from psdb_router.transactions.sessions import RoutedTransaction, with_body
+from psdb_server.declarations.model import Kind
+from psdb_server.declarations.table import declaration_of
 from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import cursor_id_of
 from psdb_server.peers.messages import without_times
+from psdb_server.peers.selection import may_retry
 from psdb_server.peers.shards import Shard
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message
 
 
-def deliver(
-    op: Operation, connection: Connection, channel: Shard, message: Message
-) -> Awaitable[bytes | None]:
+async def deliver(
+    routing: RoutingTable, op: Operation, connection: Connection, channel: Shard, message: Message
+) -> bytes | None:
     """Send a client's message or a subrequest to a shard, in its transaction if it has one."""
     op.targeted |= {channel}
     if message.routed is not None:
         note_confirmed()
     transaction: RoutedTransaction | None = op.transaction
-    if transaction is None:
-        return channel.forward(connection, message)
-    return transaction.forward(connection, channel, message)
+    try:
+        if transaction is None:
+            return await channel.forward(connection, message)
+        return await transaction.forward(connection, channel, message)
+    except MongoError as error:
+        # A removed shard may have been stopped, and then cannot report that the routing is stale.
+        is_unsent = error.code == Code.FAILED_TO_SATISFY_READ_PREFERENCE
+        if (is_unsent or error.code in RETRYABLE_CODES) and await routing.has_departed(channel):
+            body = message.decoded or {}
+            row = declaration_of(body)
+            if row.kind is not Kind.CONTROL or message.routed is not None:
+                if (is_unsent or may_retry(body)) and not row.uses_cursor:
+                    raise stale_placement(op.ns) from error
+        raise
 
 
 @pausable
@@ -74,7 +91,7 @@ class Forwarder:
         if "let" in request.body and routed is not None:
             message = _with_literal_let(request)
         message.routed = routed
-        reply = await deliver(request.op, request.connection, channel, message)
+        reply = await deliver(self._routing, request.op, request.connection, channel, message)
         if reply is not None and opens_cursor:
             cursor = cursor_id_of(reply)
             if cursor:

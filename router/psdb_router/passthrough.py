@@ -87,10 +87,11 @@ class Passthrough:
         reached: The shards on which it has opened cursors.
     """
 
-    __slots__ = ("_name", "body", "connection", "examined", "op", "query", "reached")
+    __slots__ = ("_name", "_routing", "body", "connection", "examined", "op", "query", "reached")
 
     def __init__(self, request: Request[Any], body: Document, name: str) -> None:
         self._name = name
+        self._routing = request.node.routing
         self.query: QueryContext = request.node.contexts.of(request)
         self.connection = request.connection
         self.body = body | {"let": let} if (let := self.query.literal_let()) else body
@@ -179,7 +180,9 @@ class Passthrough:
         self, channel: Shard, message: Message, routed: RoutingMetadata | None
     ) -> bytes:
         """Send a subrequest and return the raw body of the reply, even if it is an error."""
-        reply = await deliver(self.op, self.connection, channel, replace(message, routed=routed))
+        reply = await deliver(
+            self._routing, self.op, self.connection, channel, replace(message, routed=routed)
+        )
         assert reply is not None, "the command expects a reply"
         self.note_write(reply)
         return reply[BODY_AT:]

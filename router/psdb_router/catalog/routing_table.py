@@ -131,6 +131,7 @@ class RoutingTable:
         self._channels = Connectors(connect, clock)
         self._config_target = Target("config", config, None)
         self._shards: dict[str, tuple[str, Shard]] = {}
+        self._departed: set[Shard] = set()
         self._databases: dict[str, Target] = {}
         self._known: dict[str, Target | ChunkMap] = {}
         self.sharded_views: dict[str, bool] = {}
@@ -155,12 +156,17 @@ class RoutingTable:
             for row in await self.shard_rows()
             if "engine" not in row
         }
-        if any(
-            name not in shards or shards[name][1] is not self._shards[name][1]
-            for name in self._shards
-        ):
+        current = {channel for _, channel in shards.values()}
+        if departed := {channel for _, channel in self._shards.values()} - current:
             self.forget_all()
-        self._shards = shards
+        self._shards, self._departed = shards, (self._departed | departed) - current
+
+    async def has_departed(self, channel: Shard) -> bool:
+        """Return whether an unreachable shard has been removed, or has moved to other addresses."""
+        if channel is not self.config and channel not in self._departed:
+            with contextlib.suppress(MongoError):
+                await self.shards()
+        return channel in self._departed
 
     async def shard_rows(self) -> list[Document]:
         """Return the documents of `config.shards`, from a secondary if there is no primary."""

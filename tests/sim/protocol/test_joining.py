@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from sim.operations.scripted import DB, A, B, C, scripted
-from sim.protocol.steps import drained, numbered
+from sim.protocol.steps import client_of, drained, numbered
 from sim.sharded import PORT
 
 
@@ -130,3 +130,16 @@ async def test_a_cursor_outlives_the_removal_of_its_shard(cluster, shard):
     member = (cluster.primary(B) if shard == B else cluster.primary()).member
     await cluster.until(lambda: member.identity.shard_name is None)
     assert member.engine.collections(DB) == []
+
+
+@pytest.mark.parametrize("command", [{"count": "c"}, {"insert": "c", "documents": [{}]}])
+@scripted
+async def test_a_router_follows_the_removal_of_a_shard_that_was_stopped(cluster, command):
+    await cluster.data(insert="c", documents=[{}])
+    stale = client_of(cluster, second_router=True)
+    await stale.command(DB, {"count": "c"})
+    await cluster.admin(movePrimary=DB, to=B)
+    await remove(cluster, A)
+    await cluster.primary(A).stop()
+    await asyncio.sleep(0.1)  # the router's connections close
+    assert (await stale.command(DB, command))["n"] == 1
