@@ -39,6 +39,14 @@ class ByHand:
         router = f"127.0.0.1:{self.router.port}"
         good("initiate", "--configdb", self.host("config"), *shards, "--router", router)
 
+    def kill_primary(self, name):
+        """Kill a set's primary, and start it again."""
+        with MongoClient([f"127.0.0.1:{port}" for port in self.ports[name]]) as client:
+            port = int(client.admin.command("hello")["me"].rpartition(":")[2])
+        (server,) = [one for one in self.servers.values() if one.port == port]
+        server.kill()
+        server.start()
+
     @contextmanager
     def running(self):
         servers = [*self.servers.values(), self.router]

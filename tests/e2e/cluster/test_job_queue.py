@@ -39,14 +39,6 @@ def work(db, taken, is_over):
             taken.append(job["_id"])
 
 
-def kill_primary(cluster, name):
-    with MongoClient([f"127.0.0.1:{port}" for port in cluster.ports[name]]) as client:
-        client.admin.command("ping")
-        (server,) = [one for one in cluster.servers.values() if one.port == client.primary[1]]
-    server.kill()
-    server.start()
-
-
 @pytest.mark.workload
 @pytest.mark.timeout(2400)
 def test_each_job_finds_its_order(tmp_path):
@@ -71,7 +63,7 @@ def test_each_job_finds_its_order(tmp_path):
                 for step, name in zip(range(1, KILLS + 1), cycle(SETS)):
                     count = JOBS * step // (KILLS + 1)
                     wait_until(partial(has_taken, count), "jobs are taken", seconds=400)
-                    kill_primary(cluster, name)
+                    cluster.kill_primary(name)
                 wait_until(partial(has_taken, JOBS), "all jobs are taken", seconds=400)
             finally:
                 is_over.set()

@@ -178,8 +178,8 @@ async def test_a_collection_is_not_sharded_across_a_new_unique_index(
     cluster, is_finished, monkeypatch
 ):
     async def slowly(*arguments, build=builds.build):
-        await asyncio.sleep(0 if is_finished else 5)
         await build(*arguments)
+        await asyncio.sleep(0 if is_finished else 5)
 
     await cluster.data(insert="c", documents=numbered(range(10)))
     shard, sharding = (

@@ -7,10 +7,11 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from sim.operations.scripted import DB, A, B, scripted
+from sim.operations.scripted import DB, A, B, C, scripted
 from sim.protocol.steps import (
     Transaction,
     client_of,
+    fail_point,
     held,
     is_waiting,
     numbered,
@@ -98,26 +99,32 @@ async def test_plain_reads_and_other_documents_do_not_wait(cluster):
 @scripted
 async def test_an_unsharded_collection_through_another_router(cluster, kind):
     await on_two_shards(cluster)
+    await cluster.admin(enableSharding="third", primaryShard=C)
+    await cluster.inner.command("third", {"create": "c"})
     other = client_of(cluster, second_router=True)
     await other.command(DB, {"create": "u"})
     transaction = Transaction(cluster)
     await transaction.run(insert="c", documents=numbered([110]))
     await transaction.run(insert="u", documents=[{"_id": 1}])
-    cluster.primary(B).member.clock.advance(cluster.primary(B).member.clock.next() + (5 << 32))
-    async with held(
-        cluster, cluster.primary(A), "_shardsvrDecideTransaction", transaction.commit()
-    ) as commit:
-        command = update({"_id": 1}, {"n": 7}, "u")
-        if kind == "$merge":
-            merge = {"$merge": {"into": "u", "whenNotMatched": "discard"}}
-            pipeline = [{"$documents": [{"_id": 1, "n": 7}]}, merge]
-            command = {"aggregate": 1, "pipeline": pipeline, "cursor": {}}
-        second = Transaction(cluster, client=other)
-        work = second.run(**command) if kind == "transaction" else other.command(DB, command)
-        task = asyncio.ensure_future(work)
-        assert await is_waiting(task)
-    assert (await task)["ok"], task.result()
-    assert commit.result()["ok"], commit.result()
+    await transaction.run("third", insert="c", documents=[{}])
+    clock = cluster.primary(C).member.clock
+    clock.advance(clock.next() + (60 << 32))  # the commit time is later than any that `A` knows
+    delay = {
+        "failCommands": ["_shardsvrDecideTransaction"],
+        "blockConnection": True,
+        "blockTimeMS": 3000,
+    }
+    await fail_point(cluster, cluster.primary(A), "failCommand", failInternalCommands=True, **delay)
+    commit = asyncio.ensure_future(transaction.commit())
+    await cluster.until(lambda: cluster.part(B).count)
+    command = update({"_id": 1}, {"n": 7}, "u")
+    if kind == "$merge":
+        merge = {"$merge": {"into": "u", "whenNotMatched": "discard"}}
+        pipeline = [{"$documents": [{"_id": 1, "n": 7}]}, merge]
+        command = {"aggregate": 1, "pipeline": pipeline, "cursor": {}}
+    second = Transaction(cluster, client=other)
+    await (second.run(**command) if kind == "transaction" else other.command(DB, command))
+    assert (await commit)["ok"]
     if kind == "transaction":
         await second.commit()
     assert await stored(cluster, "u") == [{"_id": 1, "n": 7}]
