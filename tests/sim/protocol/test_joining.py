@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from sim.operations.scripted import DB, A, B, C, scripted
-from sim.protocol.steps import client_of, drained, numbered
+from sim.protocol.steps import client_of, drained, fail_point, numbered
 from sim.sharded import PORT
 
 
@@ -143,3 +143,19 @@ async def test_a_router_follows_the_removal_of_a_shard_that_was_stopped(cluster,
     await cluster.primary(A).stop()
     await asyncio.sleep(0.1)  # the router's connections close
     assert (await stale.command(DB, command))["n"] == 1
+
+
+@scripted
+async def test_a_stream_is_resumable_after_its_only_shard_has_crashed(cluster):
+    await remove(cluster, B, C)
+    cursor = (await watch(cluster))["cursor"]
+    await fail_point(
+        cluster,
+        cluster.primary(A),
+        "failCommand",
+        failCommands=["getMore"],
+        closeConnection=True,
+        failInternalCommands=True,
+    )
+    more = await cluster.reply(DB, getMore=cursor["id"], collection="c")
+    assert more.get("errorLabels") == ["ResumableChangeStreamError"]

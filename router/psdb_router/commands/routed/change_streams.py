@@ -85,7 +85,7 @@ async def open_stream(request: Request[Router]) -> Any:
         elif not await _has_invalidation(ports.passthrough, pipeline, after.data, shards):
             source.resumed = after.data
     commands = {
-        channel: _shard_command(ports.passthrough, later.get(shard, start["stage"]), pipeline)
+        channel: _shard_command(ports.passthrough, later.get(shard) or start["stage"], pipeline)
         for shard, channel in shards
     }
     try:
@@ -307,7 +307,7 @@ async def check_single_shard(router: Router, cursor_id: int, body: Document, rep
     try:
         await router.routing.shards()
         if router.routing.topology != topology:
-            raise with_stream_label(shards_changed_error())
+            raise shards_changed_error()
         move = find_move(router.routing, body["$db"], moves)
         if move is None:
             return reply

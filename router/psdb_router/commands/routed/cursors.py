@@ -63,9 +63,15 @@ async def get_more(request: Request[Router]) -> Any:
     request.op.deadline = None  # the `maxTimeMS` of a getMore limits only the wait for new data
     if (left := router.owners.seconds_left.get(cursor_id)) is not None:
         request.op.limit_seconds(left)
-    reply = await router.forwarder.forward(request, owner)
-    if reply is not None and router.owners.is_change_stream(cursor_id):
-        reply = await routed.change_streams.check_single_shard(router, cursor_id, body, reply)
+    is_stream = router.owners.is_change_stream(cursor_id)
+    try:
+        reply = await router.forwarder.forward(request, owner)
+        if reply is not None and router.owners.is_change_stream(cursor_id):  # unless it was killed
+            reply = await routed.change_streams.check_single_shard(router, cursor_id, body, reply)
+    except MongoError as error:
+        if is_stream:
+            raise with_stream_label(error).copy() from error
+        raise
     if reply is not None:
         cursor = replies.cursor_id_of(reply)
         if not cursor:
