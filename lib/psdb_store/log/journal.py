@@ -628,7 +628,9 @@ class Journal:
         """
         kept = self.size_bytes
         bound = min(checkpointed, needed_after)
-        horizon_ms = self._clock.now_ms() - self.options.oplog_retention_ms
+        retention_ms = self.options.oplog_retention_ms
+        # Without a retention period, a date from a clock that was ahead must retain nothing.
+        horizon_ms = self._clock.now_ms() - retention_ms if retention_ms else math.inf
         removed: list[Segment] = []
         while len(self.segments) > 1:
             oldest, following = self.segments[0], self.segments[1]
