@@ -80,7 +80,9 @@ class NodeBase:
         self.log = world.log.bind(component="COMMAND")
         self.options = options
         self.clock = HybridClock(world.clock)
-        self.clock.tick()  # clients must never see the null time
+        self.clock.advance(
+            1 << 32
+        )  # not the null time, nor one from a wall clock that may be wrong
         self.parameters = Parameters(settings_at_start(options))
         self.optimizations = Optimizations(self.parameters.values, self.parameters.version)
         self.parameters.values |= _security_modes(world)

@@ -2,6 +2,10 @@
 
 Its times are BSON timestamps. The seconds come from the wall clock, or from the latest observed
 time if that is ahead, and the increment orders the events within one second.
+
+Every server adopts the latest time that it sees, and the time never goes back. Only a primary that
+writes may therefore take it from a wall clock (`tick` and `next`). Otherwise, starting one router
+with a wrong date would move the whole cluster's time.
 """
 
 from __future__ import annotations
@@ -112,3 +116,15 @@ class HybridClock:
         number = timestamp_to_int(own)
         if number > self.number:
             self.number, self._now = number, own
+
+
+class ValueClock(HybridClock):
+    """Issues timestamps for documents. They follow the cluster time, and do not advance it."""
+
+    def __init__(self, clock: Clock, cluster: HybridClock) -> None:
+        super().__init__(clock)
+        self._cluster = cluster
+
+    def tick(self) -> Timestamp:
+        self.advance(self._cluster.number)
+        return super().tick()

@@ -10,6 +10,8 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from bson.timestamp import Timestamp
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
@@ -50,7 +52,7 @@ from psdb_server.peers.shards import CONFIG_IN_PROCESS, Shard
 from psdb_wire.connection import Connection, Stream
 from psdb_wire.connectors import statistics_of
 from psdb_wire.frames import Message
-from psdb_world.hybrid_clock import HybridClock
+from psdb_world.hybrid_clock import HybridClock, ValueClock
 from psdb_world.ports import World
 
 if TYPE_CHECKING:
@@ -82,6 +84,7 @@ class Router(Node):
         clock: HybridClock | None = None,
     ) -> None:
         super().__init__(world, table, options)
+        self._value_clock = clock or ValueClock(world.clock, self.clock)
         self.clock = clock = clock or self.clock
         self._foreign_writes: dict[bytes, int] = {}
         self.routing = routing = self.routing_table(config, connect, self._foreign_database, clock)
@@ -95,7 +98,7 @@ class Router(Node):
         self.transactions = RoutedTransactions(routing, clock, history, self.services, housekeeping)
         self.writer = ShardedWriter(
             routing,
-            KeylessWriter(routing, world.random, clock),
+            KeylessWriter(routing, world.random, self._value_clock),
             DocumentMover(routing, clock, world.random, self.transactions),
         )
         self.sampler = QuerySampler(world, config)
@@ -211,6 +214,9 @@ class Router(Node):
         """Run a catalog change on the config server, so that `operationTime` follows its events."""
         note_confirmed()
         return await self.routing.config.command("admin", command)
+
+    def _tick(self) -> Timestamp:
+        return self._value_clock.tick()
 
     def check_database(self, name: str) -> None:
         """Reject `local` as well, because every member has its own."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base.identifiers.namespaces import check_database_name
@@ -104,7 +105,7 @@ async def report_router(request: Request[ConfigMember]) -> Reply:
                     "advisoryHostFQDNs": [],
                     "created": request.args["created"],
                     "mongoVersion": request.args["mongoVersion"],
-                    "ping": request.args["ping"],
+                    "ping": DatetimeMS(request.node.world.clock.now_ms()),  # ages need one clock
                     "up": Int64(request.args["up"]),
                     "waiting": True,
                 },

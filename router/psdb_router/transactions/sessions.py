@@ -179,9 +179,7 @@ class RoutedTransaction:
 
         No client has seen a later time through this router, so `afterClusterTime` is satisfied.
         """
-        clock = self._clock
-        time = clock.now if clock.now.time else clock.tick()
-        self._read_concern = {"level": "snapshot", "atClusterTime": time}
+        self._read_concern = {"level": "snapshot", "atClusterTime": self._clock.now}
 
     async def restart(self) -> bool:
         """Abort and choose a new snapshot time; return whether the first statement may be rerun.

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from sim.operations.scripted import A, scripted
+from sim.operations.scripted import DB, A, scripted
+from sim.protocol.steps import client_of, on_two_shards
 
 HOUR_MS = 3_600_000
 
@@ -19,3 +20,25 @@ async def test_the_journal_is_trimmed_after_a_clock_is_set_back(cluster):
             await cluster.data(insert="c", documents=[{"text": "x" * 10_000}])
     await cluster.direct(shard).command("admin", {"fsync": 1})
     assert journal.size_bytes < 100_000
+
+
+async def restart(node, skew_ms):
+    await node.stop()
+    node.machine.clock.skew_ms = skew_ms
+    await node.start()
+
+
+@scripted(members=3)
+async def test_a_router_or_a_secondary_does_not_advance_the_cluster_time(cluster):
+    await on_two_shards(cluster)
+    secondary = next(node for node in cluster.groups[A] if not node.member.is_primary)
+    for node in (*cluster.routers, secondary):
+        await restart(node, 8 * HOUR_MS)
+    await cluster.until(lambda: secondary.member.replica_set.leader)
+    upsert = {"q": {"n": 1}, "u": {"$currentDate": {"at": {"$type": "timestamp"}}}, "upsert": True}
+    reply = await client_of(cluster).command(DB, {"update": "c", "updates": [upsert]})
+    assert reply["n"] == 1
+    assert (
+        reply["$clusterTime"]["clusterTime"].time
+        < cluster.primary().machine.clock.now_ms() / 1000 + 60
+    )
