@@ -79,11 +79,11 @@ class NodeBase:
         self.world = world
         self.log = world.log.bind(component="COMMAND")
         self.options = options
-        self.clock = HybridClock(world.clock)
+        self.parameters = Parameters(settings_at_start(options))
+        self.clock = HybridClock(world.clock, self.parameters["maxAcceptableLogicalClockDriftSecs"])
         self.clock.advance(
             1 << 32
         )  # not the null time, nor one from a wall clock that may be wrong
-        self.parameters = Parameters(settings_at_start(options))
         self.optimizations = Optimizations(self.parameters.values, self.parameters.version)
         self.parameters.values |= _security_modes(world)
         verbosity.apply(self.parameters[COMPONENTS], world.log)

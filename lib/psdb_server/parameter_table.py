@@ -9,6 +9,7 @@ from bson.int64 import Int64
 from msgspec import Struct
 
 from psdb_server.diagnostics.verbosity import DEFAULTS as VERBOSITY
+from psdb_world.hybrid_clock import AHEAD_SECONDS_MAX
 
 
 class Parameter(Struct, frozen=True):
@@ -96,6 +97,9 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "logLevel": Parameter(0, "level"),
     "logicalSessionRefreshMillis": Parameter(
         300_000, "int", at_startup=False, at_runtime=False, least=1
+    ),
+    "maxAcceptableLogicalClockDriftSecs": Parameter(
+        Int64(AHEAD_SECONDS_MAX), "long", at_runtime=False, above=0
     ),
     "maxBlocksSizeMB": Parameter(-1, "int", least=-1),
     "maxSessions": Parameter(1_000_000, "int", at_runtime=False, least=1),

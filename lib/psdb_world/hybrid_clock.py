@@ -18,7 +18,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_world.ports import Clock
 
 AHEAD_SECONDS_MAX: Final = 365 * 24 * 60 * 60
-"""MongoDB's `maxAcceptableLogicalClockDriftSecs`: times further ahead than this are rejected.
+"""The default of `maxAcceptableLogicalClockDriftSecs`. Times further ahead are rejected.
 
 Otherwise a single wrong clock could exhaust the timestamp range of the whole cluster.
 """
@@ -44,8 +44,9 @@ class HybridClock:
         clock: The source of wall time.
     """
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, ahead_seconds_max: int = AHEAD_SECONDS_MAX) -> None:
         self._clock = clock
+        self._ahead_seconds_max = ahead_seconds_max
         self.number = 0  # the current time as an integer, which is cheap to compare
         self._now: Timestamp | None = Timestamp(0, 0)
 
@@ -92,7 +93,7 @@ class HybridClock:
 
         Raises:
             MongoError: ClusterTimeFailsRateLimiter (205) if `remote` is more than
-                `AHEAD_SECONDS_MAX` ahead of the wall clock. The clock is then unchanged.
+                `ahead_seconds_max` ahead of the wall clock. The clock is then unchanged.
         """
         self.observe_number(timestamp_to_int(remote))
 
@@ -101,7 +102,7 @@ class HybridClock:
         if remote <= self.number:
             return
         wall = self._clock.now_ms() // 1000
-        if remote >> 32 > wall + AHEAD_SECONDS_MAX:
+        if remote >> 32 > wall + self._ahead_seconds_max:
             raise MongoError(
                 Code.CLUSTER_TIME_FAILS_RATE_LIMITER,
                 f"New cluster time, {remote >> 32}, is too far from this node's wall clock time,"

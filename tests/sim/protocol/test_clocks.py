@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from msgspec.structs import replace
 
 from sim.operations.scripted import DB, A, scripted
 from sim.protocol.steps import client_of, on_two_shards
 
 HOUR_MS = 3_600_000
+YEAR_MS = 365 * 24 * HOUR_MS
 
 
 @scripted
@@ -42,3 +45,15 @@ async def test_a_router_or_a_secondary_does_not_advance_the_cluster_time(cluster
         reply["$clusterTime"]["clusterTime"].time
         < cluster.primary().machine.clock.now_ms() / 1000 + 60
     )
+
+
+@scripted(members=2)
+async def test_a_set_recovers_from_a_write_in_a_wrong_year(cluster):
+    members, insert = cluster.groups[A], {"insert": "c", "documents": [{}]}
+    for node in members:
+        node.machine.clock.skew_ms = 2 * YEAR_MS
+    await cluster.direct(cluster.primary(A)).command("own", insert)
+    cluster.parameters = lambda: {"maxAcceptableLogicalClockDriftSecs": 3 * YEAR_MS // 1000}
+    await asyncio.gather(*(restart(node, 0) for node in members))
+    await cluster.until(lambda: any(node.member.is_primary for node in members))
+    assert (await cluster.direct(cluster.primary(A)).write("own", insert))["n"] == 1
