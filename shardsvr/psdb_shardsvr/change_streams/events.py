@@ -287,6 +287,10 @@ def _place(entry: LogEntry, effect: Effect, at: int) -> int:
     committed = entry.span.last >> 32
     seconds = (staged >> 32) - committed + _STAGED_SECONDS_MAX
     number = min(staged & 0xFFFFFFFF, (1 << _STAGED_BITS) - 1)
+    if seconds <= 0:
+        # The cluster time has jumped. Increments of different seconds cannot be compared, so their
+        # bits hold further seconds, and `at` orders the effects within one.
+        number = max(0, seconds + (1 << _STAGED_BITS) - 1)
     seconds = max(0, min(seconds, _STAGED_SECONDS_MAX))
     return (seconds << _STAGED_BITS | number) << _PLACE_BITS | at
 

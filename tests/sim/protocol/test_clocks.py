@@ -7,7 +7,7 @@ import asyncio
 from msgspec.structs import replace
 
 from sim.operations.scripted import DB, A, scripted
-from sim.protocol.steps import client_of, on_two_shards
+from sim.protocol.steps import Transaction, client_of, numbered, on_two_shards
 
 HOUR_MS = 3_600_000
 YEAR_MS = 365 * 24 * HOUR_MS
@@ -57,3 +57,22 @@ async def test_a_set_recovers_from_a_write_in_a_wrong_year(cluster):
     await asyncio.gather(*(restart(node, 0) for node in members))
     await cluster.until(lambda: any(node.member.is_primary for node in members))
     assert (await cluster.direct(cluster.primary(A)).write("own", insert))["n"] == 1
+
+
+@scripted
+async def test_the_events_of_a_transaction_keep_their_order_across_a_jump(cluster):
+    await on_two_shards(cluster, numbered([1]))
+    stream = await cluster.data(aggregate="c", pipeline=[{"$changeStream": {}}], cursor={})
+    transaction, events = Transaction(cluster), []
+    for n in range(12):
+        await transaction.run(update="c", updates=[{"q": {"k": 1}, "u": {"k": 1, "n": n}}])
+        await asyncio.sleep(0.3)  # the increments start again in each second
+    cluster.primary().machine.clock.skew_ms = 8 * HOUR_MS
+    await cluster.admin(enableSharding="other")
+    await transaction.run(insert="c", documents=numbered([101], n=12))
+    assert (await transaction.commit())["ok"]
+    while len(events) < 13:
+        events += (await cluster.data(getMore=stream["cursor"]["id"], collection="c"))["cursor"][
+            "nextBatch"
+        ]
+    assert [event["fullDocument"]["n"] for event in events] == list(range(13))
