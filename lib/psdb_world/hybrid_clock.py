@@ -99,6 +99,12 @@ class HybridClock:
 
     def observe_number(self, remote: int) -> None:
         """Like `observe`, for a time given as an integer."""
+        if remote > self.number:
+            self.check(remote)
+            self.number, self._now = remote, None
+
+    def check(self, remote: int) -> None:
+        """Raise the error of `observe`, if any, without advancing the clock."""
         if remote <= self.number:
             return
         wall = self._clock.now_ms() // 1000
@@ -110,7 +116,6 @@ class HybridClock:
             )
         if remote & _INCREMENT_MASK > _INCREMENT_MAX:
             raise MongoError(Code.BAD_VALUE, "cluster time cannot be advanced beyond its maximum")
-        self.number, self._now = remote, None
 
     def restore(self, own: Timestamp) -> None:
         """Advance to a time from this node's own log, without the drift check."""

@@ -47,7 +47,9 @@ def reach(
     is_writable = any(one.is_writable for one in members)
     found = _reported(members, name)
     found = _with_failures(found, answers, is_writable=is_writable)
-    found += _clocks(members, now_ms)
+    skewed = {one.member for one in found if one.kind == Kind.CLOCK_SKEW}
+    clocks = {one.address: one.wall_ms for one in members if now_ms and one.host not in skewed}
+    found += wrong_clocks(clocks, now_ms, "the machine that asks it")
     if conflict is not None:
         return Verdict(False, [conflict, *(one.without_command() for one in found)], members)
     found = reconfiguration_advice.complete(found, members, answers, is_shard=is_shard)
@@ -157,13 +159,10 @@ def _with_failures(
     return [one for one in found if one.kind not in SILENT or one.member not in moved]
 
 
-def _clocks(members: list[Answer], now_ms: int) -> Iterator[Finding]:
-    for one in members:
-        if (
-            now_ms
-            and one.wall_ms
-            and (minutes := abs(one.wall_ms - now_ms) // 60_000) >= _SKEW_MINUTES
-        ):
-            cause = f"its clock differs by {minutes} minutes from that of the machine that asks it"
+def wrong_clocks(clocks: dict[str, int], now_ms: int, whose: str) -> Iterator[Finding]:
+    """Report the servers whose wall clocks, given by address, differ from another's."""
+    for address, wall_ms in clocks.items():
+        if wall_ms and (minutes := abs(wall_ms - now_ms) // 60_000) >= _SKEW_MINUTES:
+            cause = f"its clock differs by {minutes} minutes from that of {whose}"
             remedy = "Correct the wrong clock. Servers refuse times that are a year ahead of theirs"
-            yield Finding(Kind.CLOCK_SKEW, one.address, cause, remedy)
+            yield Finding(Kind.CLOCK_SKEW, address, cause, remedy)

@@ -76,3 +76,20 @@ async def test_the_events_of_a_transaction_keep_their_order_across_a_jump(cluste
             "nextBatch"
         ]
     assert [event["fullDocument"]["n"] for event in events] == list(range(13))
+
+
+@scripted
+async def test_the_status_names_the_server_whose_time_is_wrong(cluster):
+    async def status():
+        reply = await cluster.admin(psdbHealth=1, check=True)
+        return reply["writable"], [row["member"].partition(":")[0] for row in reply["findings"]]
+
+    for router in cluster.routers:
+        router.machine.clock.skew_ms = 8 * HOUR_MS
+    own = (await cluster.admin(psdbHealth=1))["host"].partition(":")[0]
+    assert await status() == (True, [own])
+    shard = cluster.primary(A)
+    shard.machine.clock.skew_ms = 2 * YEAR_MS
+    await cluster.direct(shard).command("own", {"insert": "c", "documents": [{}]})
+    shard.machine.clock.skew_ms = 0
+    assert await status() == (False, [shard.name, own])

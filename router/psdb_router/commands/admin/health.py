@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import AsyncExitStack, suppress
 from functools import partial
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -28,12 +29,16 @@ from psdb_wire.connectors import set_name
 from psdb_wire.handshake import member_handshake
 from psdb_wire.identity import Expected
 from psdb_wire.pool import ConnectionPool, Priority
+from psdb_world.hybrid_clock import timestamp_to_int
+
+_DAY_SECONDS: Final = 86_400
 
 
 async def health(request: Request[Router]) -> Reply:
     """Return the findings. With `check`, each set's primary also commits a no-op."""
     router = request.node
-    of_set = partial(_of_set, router, check=request.args.get("check", False))
+    clocks = {router.host: router.world.clock.now_ms()}
+    of_set = partial(_of_set, router, clocks, check=request.args.get("check", False))
     # The refresh waits if the config servers are down, so the known sets are asked meanwhile.
     known = router.routing.channels()
     own, results = await asyncio.gather(_refresh(router), asyncio.gather(*map(of_set, known)))
@@ -41,6 +46,8 @@ async def health(request: Request[Router]) -> Reply:
     sets = [result for one, result in zip(known, results, strict=True) if one in current]
     sets += await asyncio.gather(*(of_set(one) for one in current if one not in known))
     own += of_server(router, router.host)
+    usual_ms = sorted(clocks.values())[len(clocks) // 2]  # this router's may be the wrong one
+    own += verdict.wrong_clocks(clocks, usual_ms, "most servers")
     found = [one.with_setting_command(router.host) for _, some in sets for one in some]
     return {
         "writable": all(ok for ok, _ in sets) and all(one.severity != ERROR for one in own),
@@ -62,8 +69,10 @@ async def _refresh(router: Router) -> list[Finding]:
     return []
 
 
-async def _of_set(router: Router, channel: Shard, *, check: bool) -> tuple[bool, list[Finding]]:
-    """Return whether a set is writable, and its findings."""
+async def _of_set(
+    router: Router, clocks: dict[str, int], channel: Shard, *, check: bool
+) -> tuple[bool, list[Finding]]:
+    """Return whether a set is writable, and its findings. Add its members' `clocks`."""
     channel.follow()  # starts the monitors of a set that has had no request
     if not channel.pools():  # it runs in this process
         reply = await channel.command("admin", {"psdbHealth": 1, "check": check})
@@ -72,7 +81,10 @@ async def _of_set(router: Router, channel: Shard, *, check: bool) -> tuple[bool,
             for one in findings.parse(reply)
         ]
     answers = await _survey(router, channel, check=check)
-    is_writable, found, _ = verdict.reach(answers, router.world.clock.now_ms(), is_shard=True)
+    is_writable, found, members = verdict.reach(answers, is_shard=True)
+    clocks |= {one.address: one.wall_ms for one in members if one.wall_ms}
+    if members and (refused := _refused_time(router, members[0])):
+        is_writable, found = False, [refused, *found]
     if channel is router.routing.config and router.routing.cluster_id is None:
         remedy = f"If the cluster is new, run psdb initiate. Otherwise: {findings.LOST_SET_REMEDY}"
         found = [
@@ -82,6 +94,25 @@ async def _of_set(router: Router, channel: Shard, *, check: bool) -> tuple[bool,
     if not is_writable and (is_silent or all(one.severity != ERROR for one in found)):
         found.insert(0, reachability.no_primary(router.routing, channel))
     return is_writable, [_through(router, one) for one in found]
+
+
+def _refused_time(router: Router, member: Answer) -> Finding | None:
+    """Report a cluster time for which this router fails every reply of a set."""
+    if (time := member.hello.get("$clusterTime", {}).get("clusterTime")) is None:
+        return None
+    try:
+        router.clock.check(timestamp_to_int(time))
+    except MongoError:
+        days = (time.time - router.world.clock.now_ms() // 1000) // _DAY_SECONDS
+        cause = (
+            f"its cluster time is {days} days ahead of the router's clock, so requests to it fail"
+        )
+        remedy = (
+            "Correct the wrong clock. If a primary has written with it, restart every server with "
+            f"--setParameter maxAcceptableLogicalClockDriftSecs={(days + 2) * _DAY_SECONDS}"
+        )
+        return Finding(Kind.CLOCK_SKEW, member.address, cause, remedy, ERROR)
+    return None
 
 
 def _through(router: Router, finding: Finding) -> Finding:
