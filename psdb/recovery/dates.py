@@ -6,7 +6,9 @@ A date is accepted only if one cluster time separates all writes before it from 
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
+from operator import itemgetter
 from typing import Final
 
 from psdb.launch.data_directory import DirectoryError
@@ -18,7 +20,7 @@ _JITTER_MS: Final = 1000
 """A smaller step backward, as after a failover, casts no doubt on the entries around it."""
 
 
-def cluster_time(date_ms: int, logs: Iterable[Sequence[bytes]], start: int, end: int) -> int:
+def cluster_time(date_ms: int, logs: Sequence[Sequence[bytes]], start: int, end: int) -> int:
     """Return the first cluster time that a restore to a date excludes.
 
     Args:
@@ -29,8 +31,11 @@ def cluster_time(date_ms: int, logs: Iterable[Sequence[bytes]], start: int, end:
     Raises DirectoryError, with the cluster times to choose from, if the date is ambiguous.
     """
     after_entries, after_writes, first_later = start, start, end
-    for lines in logs:
-        low, high = _bounds([entry_times(line)[1] for line in lines], date_ms)
+    times = [list(map(entry_times, lines)) for lines in logs]
+    certain = _last_certain(times, date_ms)
+    for lines, rows in zip(logs, times, strict=True):
+        low, high = _bounds([wall for _, wall in rows], date_ms)
+        low = min(low, bisect_right(rows, certain, key=itemgetter(0)))
         first_later = min(first_later, _first_write(lines[low:]) or end)
         after_writes = max(after_writes, _first_write(reversed(lines[:high])) + 1)
         if high:
@@ -43,6 +48,23 @@ def cluster_time(date_ms: int, logs: Iterable[Sequence[bytes]], start: int, end:
             f"--until {cluster_text(after_writes)} includes every write that may be earlier"
         )
     return min(after_entries, first_later)
+
+
+def _last_certain(times: list[list[tuple[int, int]]], date_ms: int) -> int:
+    """Return the cluster time of the last entry that precedes a date by every set's clock.
+
+    An entry's date is in doubt if another set has already logged a later one, even for a no-op. One
+    of the two clocks is then wrong, so the entry may follow the date although its own does not.
+    """
+    latest: dict[int, int] = {}
+    certain = 0
+    for at, log, wall in sorted((at, n, wall) for n, rows in enumerate(times) for at, wall in rows):
+        latest[log] = wall
+        # Until another set has logged a date, the cluster time shows the fastest clock.
+        fastest = max(*latest.values(), (at >> 32) * 1000 if len(latest) == 1 < len(times) else 0)
+        if wall < date_ms and fastest - wall <= _JITTER_MS:
+            certain = at
+    return certain
 
 
 def _bounds(walls: list[int], date_ms: int) -> tuple[int, int]:

@@ -4,8 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from msgspec.structs import replace
 
+from psdb.launch.data_directory import DirectoryError
+from psdb.recovery import dates
+from psdb.recovery.times import cluster_text
+from psdb_world.hybrid_clock import timestamp_to_int
 from sim.operations.scripted import DB, A, scripted
 from sim.protocol.steps import Transaction, client_of, numbered, on_two_shards
 
@@ -93,3 +98,28 @@ async def test_the_status_names_the_server_whose_time_is_wrong(cluster):
     await cluster.direct(shard).command("own", {"insert": "c", "documents": [{}]})
     shard.machine.clock.skew_ms = 0
     assert await status() == (False, [shard.name, own])
+
+
+@pytest.mark.parametrize("seconds", [2, 22])
+@scripted
+async def test_a_restore_to_a_date_does_not_replay_a_slow_shard_s_later_write(cluster, seconds):
+    await cluster.data(create="c")
+    engines = [cluster.primary(name).member.engine for name in cluster.groups]
+    ends, start = [engine.log_end for engine in engines], engines[0].clock.number
+    cluster.primary(A).machine.clock.skew_ms = -300_000
+    inserted = timestamp_to_int((await cluster.data(insert="c", documents=[{}]))["operationTime"])
+    await asyncio.sleep(25)
+    date_ms = cluster.primary().machine.clock.now_ms()
+    await asyncio.sleep(seconds)
+    reply = await cluster.data(delete="c", deletes=[{"q": {}, "limit": 0}])
+    await asyncio.sleep(25)
+    logs = [
+        await engine.log_reader.read_lines(end, 1000)
+        for engine, end in zip(engines, ends, strict=True)
+    ]
+    deleted = timestamp_to_int(reply["operationTime"])
+    with pytest.raises(
+        DirectoryError, match=f"--until {cluster_text(deleted)} excludes every write"
+    ):
+        dates.cluster_time(date_ms, logs, start, 1 << 63)
+    assert inserted < deleted < dates.cluster_time(date_ms + 60_000, logs, start, 1 << 63)
