@@ -77,6 +77,7 @@ async def aggregated(client, source, *stages):
     return await drained(client, await client.command(DB, command))
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("source", ["old", 1])
 @scripted
 async def test_a_stale_router_unites_with_a_collection_that_has_moved(cluster, source):
@@ -102,6 +103,7 @@ async def joining(cluster, source="u"):
     return await cluster.data(aggregate=source, pipeline=stages, cursor={"batchSize": 1})
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("change", ["moveCollection", "movePrimary", "range deletion"])
 @scripted
 async def test_a_join_fails_if_its_documents_leave(cluster, change):
@@ -172,6 +174,7 @@ async def test_an_unsatisfiable_write_concern_keeps_the_target_of_out(cluster):
     assert reply.get("codeName") == "UnsatisfiableWriteConcern"
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("is_finished", [False, True])
 @scripted
 async def test_a_collection_is_not_sharded_across_a_new_unique_index(

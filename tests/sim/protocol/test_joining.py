@@ -11,6 +11,8 @@ from sim.operations.scripted import DB, A, B, C, scripted
 from sim.protocol.steps import client_of, drained, fail_point, numbered
 from sim.sharded import PORT
 
+pytestmark = pytest.mark.workload
+
 
 def adding(node, name="new"):
     return {"addShard": f"{name}/{node.name}:{PORT}"}

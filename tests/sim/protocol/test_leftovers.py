@@ -9,6 +9,8 @@ import pytest
 from sim.operations.scripted import DB, NS, B, scripted
 from sim.protocol.steps import held, numbered, stored
 
+pytestmark = pytest.mark.workload
+
 
 async def interrupt_move(cluster):
     """Leave copies on `B`, which is down when the move is aborted. Then delete some originals."""

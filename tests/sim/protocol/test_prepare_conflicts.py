@@ -71,6 +71,7 @@ WAITING = {
 }
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("case", WAITING)
 @scripted
 async def test_a_request_waits_for_a_version_that_it_could_match(cluster, case):
@@ -95,6 +96,7 @@ async def test_plain_reads_and_other_documents_do_not_wait(cluster):
     assert (await task)["nModified"] == 1
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("kind", ["update", "$merge", "transaction"])
 @scripted
 async def test_an_unsharded_collection_through_another_router(cluster, kind):

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from sim.operations.scripted import DB, A, B, scripted
 from sim.protocol.steps import client_of, fail_point, is_waiting, numbered
 
+pytestmark = pytest.mark.workload
 SECONDARY = {"$readPreference": {"mode": "secondary"}}
 SET = {"update": "c", "updates": [{"q": {"k": 1}, "u": {"$set": {"n": 1}}}]}
 

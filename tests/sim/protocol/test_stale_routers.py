@@ -33,6 +33,7 @@ REFUSED_BY_THE_OLD_KEY = {
 }
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("case", REFUSED_BY_THE_OLD_KEY)
 @scripted
 async def test_a_refusal_is_confirmed(cluster, case):

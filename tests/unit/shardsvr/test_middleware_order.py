@@ -13,7 +13,17 @@ from psdb_world.real import real_world
 READ = ["read time", "profiling", "ownership"]
 STEPS = {
     "ping": ["authorize", *READ, "run"],
-    "find": ["authorize", *READ, "raw data", "defaults", "read concern", "run"],
+    "find": [
+        "authorize",
+        READ[0],
+        "prepare conflicts",
+        *READ[1:],
+        "raw data",
+        "defaults",
+        "read concern",
+        "holding",
+        "run",
+    ],
     "insert": [
         "authorize",
         *READ,
@@ -25,7 +35,7 @@ STEPS = {
         "session checkout",
         "run",
     ],
-    "drop": ["authorize", *READ, "write block", "settle", "fsync lock", "run"],
+    "drop": ["authorize", *READ, "write block", "settle", "fsync lock", "holding", "run"],
     "fsync": ["authorize", *READ, "run"],
 }
 
