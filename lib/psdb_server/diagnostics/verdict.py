@@ -48,7 +48,7 @@ def reach(
     found = _reported(members, name)
     found = _with_failures(found, answers, is_writable=is_writable)
     skewed = {one.member for one in found if one.kind == Kind.CLOCK_SKEW}
-    clocks = {one.address: one.wall_ms for one in members if now_ms and one.host not in skewed}
+    clocks = {one.address: one.wall_ms or 0 for one in members if now_ms and one.host not in skewed}
     found += wrong_clocks(clocks, now_ms, "the machine that asks it")
     if conflict is not None:
         return Verdict(False, [conflict, *(one.without_command() for one in found)], members)
