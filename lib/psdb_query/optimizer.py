@@ -63,8 +63,6 @@ from psdb_query.stages.streaming.unwind import UnwindStage
 from psdb_query.stages.table import STAGES
 
 Rule: TypeAlias = Callable[[Any, Any, StageContext], "list[Stage] | None"]
-_Forms: TypeAlias = dict[int, Document]
-"""The positions at which a condition can run, and its specification at each."""
 
 _ROUNDS_PER_STAGE: Final = 64
 
@@ -330,11 +328,9 @@ def _add_prefilters(stages: list[Stage], context: StageContext) -> list[Stage]:
     # A shard optimizes a router's stages again, so equal copies are merged, by their BSON.
     ahead: dict[int, dict[bytes, Document]] = defaultdict(dict)
     inside: dict[int, list[Document]] = defaultdict(list)
-    copies = [each for end in range(len(stages)) for each in _copies(stages, end, context)]
-    # MongoDB moves only whole conjuncts, and so first evaluates those that can move the farthest.
-    for operands in paced(paced_sorted(copies, lambda each: min(each[-1])), 50):
-        for forms in paced(operands, 50):
-            if (start := min(forms)) < max(forms) or stages[start].is_redundant:
+    for end, stage in enumerate(stages):
+        for forms in _copies(stages, end, context) if end or stage.is_redundant else ():
+            if (start := min(forms)) < end or stage.is_redundant:
                 ahead[start][bson_codec.encode(forms[start])] = forms[start]
             for at, spec in forms.items():
                 if isinstance(stages[at], UnionWithStage):
@@ -356,27 +352,23 @@ def _prefilter(conditions: list[Document], context: StageContext) -> PrefilterSt
     return PrefilterStage(compile_filter(conjunction(conditions), context.expressions))
 
 
-def _copies(stages: list[Stage], end: int, context: StageContext) -> Iterator[list[_Forms]]:
-    """Yield the forms of the operands of each conjunct of a stage that can fail."""
-    stage = stages[end]
-    if not isinstance(stage, FilterStage) or not (end or stage.is_redundant):
-        return
-    if not can_fail(stage.filter.tree):
+def _copies(stages: list[Stage], end: int, context: StageContext) -> Iterator[dict[int, Document]]:
+    """Yield the `_earlier_forms` of each condition of a stage that can fail."""
+    if not isinstance(stage := stages[end], FilterStage) or not can_fail(stage.filter.tree):
         return
     for conjunct in paced(_compiled_conjuncts(stage, context), 50):
         if conjunct.dependencies.metadata or not (stage.is_redundant or can_fail(conjunct.tree)):
             continue
-        start, operands = 0, []
+        start = 0
         for operand in _operands(conjunct, context):
-            operands.append(_earlier_forms(stages, range(start, end), operand, context))
-            start = min(operands[-1])  # an operand of `$and` may spare the later ones long work
-        yield operands
+            yield (forms := _earlier_forms(stages, range(start, end), operand, context))
+            start = min(forms)  # an operand of `$and` may spare the later ones long work
 
 
 def _earlier_forms(
     stages: list[Stage], span: range, condition: Filter, context: StageContext
-) -> _Forms:
-    """Return the forms of a condition that follows a span of stages."""
+) -> dict[int, Document]:
+    """Return the positions at which a condition that follows a span can run, and its form there."""
     forms = {span.stop: condition.spec}
     for at in paced(span[::-1], 50) if _is_movable(condition) else ():
         if isinstance(stage := stages[at], FilterStage):

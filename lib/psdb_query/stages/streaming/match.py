@@ -60,7 +60,7 @@ class MatchStage(FilterStage):
 class PrefilterStage(FilterStage):
     """An early copy of conditions that a later `$match` applies again.
 
-    It keeps a document on which they fail. The `$match` then raises the error, unless a condition
+    Each keeps a document on which it fails. The `$match` then raises the error, unless a condition
     in between has excluded the document. The stage is sent as the comment of an empty `$match`, so
     a shard of another version or engine ignores it and the answer stays the same.
     """
@@ -84,11 +84,15 @@ class PrefilterStage(FilterStage):
         return compile_filter(conjunction(specs), self.filter.context)
 
     def transform(self, batch: Batch, env: Env) -> Batch:
-        return [document for document in paced(batch) if self._may_match(document, env)]
+        # The failure of one condition must not disable another, which may protect a stage.
+        for condition in self._conditions:
+            batch = [each for each in paced(batch) if self._may_match(condition, each, env)]
+        return batch
 
-    def _may_match(self, document: Document, env: Env) -> bool:
+    @staticmethod
+    def _may_match(condition: Filter, document: Document, env: Env) -> bool:
         try:
-            return bool(self.filter.matches(document, env))
+            return bool(condition.matches(document, env))
         except MongoError as error:
             if is_interruption(error):
                 raise
