@@ -51,7 +51,9 @@ def pin_snapshot_time(request: Request, clock: HybridClock) -> Document:
         return body
     time: Timestamp | None = concern.get("atClusterTime")
     if time is None:
-        time = clock.now
-        body = {**body, "readConcern": {**concern, "atClusterTime": time}}
+        # A shard accepts only one of the two times.
+        rest = dict(concern)
+        time = max(clock.now, rest.pop("afterClusterTime", clock.now))
+        body = {**body, "readConcern": {**rest, "atClusterTime": time}}
     request.op.snapshot = SnapshotTime(time)
     return body
