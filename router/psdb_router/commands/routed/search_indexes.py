@@ -44,7 +44,8 @@ async def _copy_definitions(request: Request[Router], ns: str, primary: str) -> 
 
     async def attempt() -> None:
         placement = await routing.find(request.db, request.target)
-        if isinstance(placement, ChunkMap):
-            await on_all(request, placement, command)
+        chunk_map = placement if isinstance(placement, ChunkMap) else placement.moved
+        if chunk_map is not None:
+            await on_all(request, chunk_map, command)
 
     await retry_on_stale(routing, ns, attempt)
