@@ -148,7 +148,18 @@ class ShardVersionCheck:
             elif self._identity.config_host is None:
                 raise problem  # this shard was removed, so the sender's routing is stale
             else:
-                await self._state.refresh(ns)  # fails if the config server is unreachable
+                await self._refresh(request, ns)
+
+    async def _refresh(self, request: Request, ns: str) -> None:
+        """Fetch the metadata. Fails if the config server is unreachable, or a drop is pending."""
+        try:
+            await self._state.refresh(ns)
+        except MongoError as error:
+            is_dropping = error.code == Code.CONFLICTING_OPERATION_IN_PROGRESS
+            if is_dropping and request.generic.autocommit is not None:
+                # The drop may be waiting for this transaction on another shard.
+                raise MongoError(Code.LOCK_TIMEOUT, error.message) from error
+            raise
 
     async def _wait_to_apply(self, ns: str, routed: RoutingMetadata) -> None:
         """Refresh a secondary, whose metadata changes only when its primary logs a refresh."""

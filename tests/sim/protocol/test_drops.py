@@ -1,0 +1,21 @@
+"""Requests that meet a drop which has reached only some shards."""
+
+from __future__ import annotations
+
+import asyncio
+
+from sim.operations.scripted import scripted
+from sim.protocol.steps import TRANSIENT, Transaction, is_waiting, numbered, on_two_shards, stored
+
+
+@scripted
+async def test_a_transaction_yields_to_the_drop_that_waits_for_it(cluster):
+    await on_two_shards(cluster)
+    transaction = Transaction(cluster)
+    await transaction.run(insert="c", documents=numbered([101]))
+    drop = asyncio.ensure_future(cluster.data(drop="c"))
+    assert await is_waiting(drop)
+    reply = await transaction.run(insert="c", documents=numbered([1]))
+    assert reply["errorLabels"] == TRANSIENT
+    await drop
+    assert await stored(cluster) == []
