@@ -29,17 +29,18 @@ from sim.explorer.dataset import (
 from sim.explorer.driver import Driver
 from sim.explorer.messages import TappedFabric
 from sim.explorer.scripts import InlineScripts
-from sim.explorer.steps import DB, Step, by_id, placement
+from sim.explorer.steps import DB, Step, Transaction, by_id, placement
 from sim.loop import SimLoop
 from sim.world import SimMachine
 from support.thresholds import shrunk
 
 PORT = 27017
 CONFIG = "config"
-PARAMETERS = {"ttlMonitorEnabled": False, "transactionLifetimeLimitSeconds": 5}
+PARAMETERS = {"ttlMonitorEnabled": False, "transactionLifetimeLimitSeconds": 7}
 THRESHOLDS = {
     "psdb_query.stages.model.BATCH_DOCUMENTS": 3,
     "psdb_query.stages.batch_sizes._FIRST_DOCUMENTS": 2,
+    "psdb_query.stages.batch_sizes.BATCH_BYTES": 2000,
     "psdb_query.stages.joins.lookup_plans.LOOKUP_VALUES": 8,
     "psdb_router.pipelines.output._BATCH_DOCUMENTS": 8,
     "psdb_server.sessions.cursors._BATCH_DOCUMENTS": 3,
@@ -175,6 +176,7 @@ class Cluster(Deployment):
             driver = self.driver("reader", name)
             for collection in (MAIN, OTHER, MISSING, "view", "otherView", "joinView"):
                 await driver.call(Step({"find": collection}))
-            await driver.call(Step({"find": "audit"}, SECOND_DB))
+            # A router's first snapshot enables the shards' history, which no case need repeat.
+            await driver.result_of(Transaction((Step({"find": "audit"}, SECOND_DB),), "snapshot"))
         await self.driver("reader", NEW).call(placement(flushRouterConfig=1))
         await asyncio.sleep(2.5)  # until all members vote, and the routers know the secondaries

@@ -21,10 +21,10 @@ ENDS_QUERIES = {
 
 def killed_query(case, step, failure):
     """A query fails if its collection is dropped on a shard, or its range on a secondary."""
-    is_dropped = any(each.name in ENDS_QUERIES for each in case.change_steps)
+    is_dropped = _runs(case, *ENDS_QUERIES)
     return (
         failure.code == Code.QUERY_PLAN_KILLED
-        and not step.is_atomic
+        and not (step.is_atomic or isinstance(step, Transaction))
         and (is_dropped or CONTEXTS[case.context].on_secondary)
     )
 
@@ -44,6 +44,17 @@ def conflicting_definitions(case, step, failure):
     )
 
 
+def merge_without_database(case, step, failure):
+    """A router refuses `$merge` in a database that does not exist."""
+    is_merge = step.name == "aggregate" and step.writes
+    return failure.code == Code.NAMESPACE_NOT_FOUND and is_merge and _runs(case, "dropDatabase")
+
+
+def stream_of_removed_shard(case, step, failure):
+    """A change stream cannot resume from before the removal of a shard."""
+    return failure.code == Code.CHANGE_STREAM_HISTORY_LOST and _runs(case, "removeShard")
+
+
 def partial_view(case, step):
     """Without a snapshot, a step on several documents can see a change in only some of them."""
     return not step.is_atomic and not CONTEXTS[case.context].has_snapshot
@@ -51,12 +62,22 @@ def partial_view(case, step):
 
 def read_during_commit(case, step):
     """A plain read can miss a commit on one shard that an earlier read saw on another."""
-    is_commit = any(isinstance(each, Transaction) for each in case.data_steps)
+    is_commit = _runs(case, Transaction.name)
     context = CONTEXTS[case.context]
     return is_commit and not (step.writes or context.level or context.transaction)
 
 
-ERRORS = killed_query, interrupted_command, conflicting_definitions
+def _runs(case, *names):
+    return any(step.name in names for step in case.change_steps)
+
+
+ERRORS = (
+    killed_query,
+    interrupted_command,
+    conflicting_definitions,
+    merge_without_database,
+    stream_of_removed_shard,
+)
 MIXTURES = partial_view, read_during_commit
 
 

@@ -148,7 +148,11 @@ class Run:
             second = asyncio.create_task(self._change(case, enumerate(case.change_steps)))
         if self._message:
             await self._until_waiting(second)
-            if case.moment == REQUEST_HELD and not fault.is_early and not self._first.done():
+            # A request that has yet to reach its router may get any snapshot that the router knows.
+            is_suspended = (
+                case.moment == REQUEST_HELD and case.message != "0" and not fault.is_early
+            )
+            if is_suspended and not self._first.done():
                 self._unseen = range(1, self._ended)
             if not fault.is_early:
                 await self._inject(case)
