@@ -38,9 +38,11 @@ def interrupted_command(case, step, failure):
 
 
 def conflicting_definitions(case, step, failure):
-    """One of two concurrent commands that define or place a collection can fail."""
-    return failure.code == Code.CONFLICTING_OPERATION_IN_PROGRESS and any(
-        each.is_ddl for each in case.request_steps
+    """A move fails if its collection is redefined. MongoDB reports Interrupted (11601)."""
+    return (
+        step.is_placement
+        and failure.code == Code.CONFLICTING_OPERATION_IN_PROGRESS
+        and any(each.is_ddl for each in case.request_steps)
     )
 
 
