@@ -9,6 +9,7 @@ from parity.reads import scripts
 from parity.simulated import simulated
 from psdb_base.errors import Code
 from psdb_query.stages.spilling import ExternalSort
+from psdb_query.stages.streaming.match import PrefilterStage
 
 pytestmark = pytest.mark.slow
 COUNT, LOCAL = 5000, 100
@@ -430,3 +431,22 @@ def test_a_find_spills_only_what_its_projection_needs(monkeypatch, projection):
     ]
     assert scripts.measure(script, sharded=False)[0][0] == wanted[::-1]
     assert 0 < sum(sizes) < 50_000
+
+
+@on_a_member
+def test_a_copied_condition_that_fails_decodes_only_its_own_fields(read, monkeypatch):
+    keeps, seen = PrefilterStage.keeps, set()
+
+    def recording(stage, document, env):
+        seen.update(document)
+        return keeps(stage, document, env)
+
+    monkeypatch.setattr(PrefilterStage, "keeps", recording)
+    found, _ = read(
+        "timed",
+        {"$set": {"valid": {"$toBool": "$m"}, "b": {"$divide": [1, {"$subtract": [4, "$m"]}]}}},
+        {"$match": {"valid": True, "$expr": {"$gt": [{"$divide": [4, "$m"]}, 1]}}},
+        {"$sort": {"b": -1, "_id": 1}},
+        {"$limit": 1},
+    )
+    assert (found, seen) == ([TIMED[3] | {"valid": True, "b": 1}], {"m"})

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import Column, batch_of
@@ -21,10 +22,9 @@ from psdb_query.columnar.stages.model import (
     stream_of,
 )
 from psdb_query.context import Env
-from psdb_query.filters import Filter
 from psdb_query.stages.model import Run, Stage
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.streaming.match import FilterStage
+from psdb_query.stages.streaming.match import FilterStage, PrefilterStage
 from psdb_query.stages.streaming.slicing import LimitStage, SampleStage, SkipStage
 
 
@@ -44,9 +44,10 @@ class Match(ColumnTransform[FilterStage]):
                 yield result
             return
         await run.ports.yield_point(len(batch))
-        candidates = attempt(self.transform, batch, run.env)
+        matches = attempt(self.transform, batch, run.env)
         try:
-            matches = None if candidates is None else await _matching(rest, candidates, run)
+            if matches is not None:
+                matches = await _matching(rest.matches, rest.paths, matches, run)
         except MongoError as error:
             if is_interruption(error):
                 raise
@@ -59,13 +60,27 @@ class Match(ColumnTransform[FilterStage]):
         if len(matches):
             yield matches
 
+    def fall_back(self, source: Batches, run: Run) -> Batches:
+        if isinstance(self.stage, PrefilterStage):
+            return self._prefiltered(self.stage, source, run)
+        return super().fall_back(source, run)
 
-async def _matching(filter_: Filter, batch: Column, run: Run) -> Column:
+    async def _prefiltered(self, stage: PrefilterStage, source: Batches, run: Run) -> Batches:
+        """Keep the columns for later stages, because errors are routine in a copied condition."""
+        async for batch in source:
+            self.fallback_rows += len(batch)
+            if len(kept := await _matching(stage.keeps, stage.reads, batch, run)):
+                yield kept
+
+
+async def _matching(
+    matches: Callable[[Document, Env], object], paths: frozenset[str], batch: Column, run: Run
+) -> Column:
     def test(documents: Batch) -> list[bool]:
-        return [bool(filter_.matches(document, run.env)) for document in documents]
+        return [bool(matches(document, run.env)) for document in documents]
 
     mask: list[bool] = []
-    async for documents in materialized(stream_of([batch]), Needs(filter_.paths), run):
+    async for documents in materialized(stream_of([batch]), Needs(paths), run):
         mask += await run.ports.apply(partial(test, documents)) if run.scripted else test(documents)
     return batch.take(np.array(mask, bool))
 

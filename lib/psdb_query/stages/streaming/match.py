@@ -84,19 +84,18 @@ class PrefilterStage(FilterStage):
         return compile_filter(conjunction(specs), self.filter.context)
 
     def transform(self, batch: Batch, env: Env) -> Batch:
+        return [each for each in paced(batch, len(self._conditions)) if self.keeps(each, env)]
+
+    def keeps(self, document: Document, env: Env) -> bool:
         # The failure of one condition must not disable another, which may protect a stage.
         for condition in self._conditions:
-            batch = [each for each in paced(batch) if self._may_match(condition, each, env)]
-        return batch
-
-    @staticmethod
-    def _may_match(condition: Filter, document: Document, env: Env) -> bool:
-        try:
-            return bool(condition.matches(document, env))
-        except MongoError as error:
-            if is_interruption(error):
-                raise
-            return True
+            try:
+                if not condition.matches(document, env):
+                    return False
+            except MongoError as error:
+                if is_interruption(error):
+                    raise
+        return True
 
     def serialize(self) -> Document:
         return {"$match": {"$comment": {_PREFILTER: self.filter.spec}}}
