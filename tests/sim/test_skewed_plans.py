@@ -35,6 +35,7 @@ ORDER_VIEWS = {
     "rerooted": [{"$replaceWith": {"_id": "$_id", "k": "$k", "t": "$t"}}],
     "tied": [{"$sort": {"m": 1}}],
 }
+FIRST_OF_EACH = {"$group": {"_id": "$k", "t": {"$first": "$t"}, "n": {"$sum": 1}}}
 SAME_K, ABOVE = {"$eq": ["$k", "$$k"]}, {"$gt": ["$u", "$$i"]}
 
 
@@ -54,6 +55,7 @@ def read(request):
         {"createIndexes": "o", "indexes": [{"key": {"k": 1, "t": -1}, "name": "k"}]},
         {"insert": "o", "documents": TIMED[:600]},
         *({"create": name, "viewOn": "o", "pipeline": each} for name, each in ORDER_VIEWS.items()),
+        {"create": "newest", "viewOn": "o", "pipeline": [FIRST_OF_EACH]},
     ]
     with simulated(sharded=request.param) as (deployment, _):
         send = scripts.sender(deployment)
@@ -407,6 +409,22 @@ def test_a_join_of_a_view_keeps_the_order_of_its_index(read, view):
     found, cost = read("c", stage, {"$set": {"j": "$j._id"}})
     assert [each["j"] for each in found] == [[*range(n % 19, 600, 20)][::-1] for n in range(LOCAL)]
     assert bool(cost["uses", "fullRead"]) == (view in ("renamed", "rerooted", "tied"))
+
+
+@on_a_member
+@pytest.mark.parametrize("field", ["_id", "m"])
+def test_a_sort_without_ties_replaces_the_order_of_the_index(read, field):
+    stages = where({"$and": [SAME_K, {"$ne": ["$$i", -1]}]}), {"$sort": {field: -1}}
+    found, cost = read("c", join("removed", *stages), {"$set": {"j": "$j._id"}})
+    assert [each["j"] for each in found] == [[*range(n % 19, 600, 20)][::-1] for n in range(LOCAL)]
+    assert (cost["uses", "fullRead"], cost["uses", "prefixCache"]) == (1, field == "_id")
+
+
+@on_a_member
+def test_the_groups_of_a_view_keep_their_first_document_under_a_sum(read):
+    total = {"$group": {"_id": None, "t": {"$sum": "$t"}}}
+    found, _ = read("c", join("newest", where({"$eq": ["$_id", "$$k"]}), total))
+    assert [each["j"][0]["t"] for each in found] == [580 + n % 19 for n in range(LOCAL)]
 
 
 @on_a_member

@@ -28,15 +28,13 @@ from contextlib import contextmanager
 from math import inf
 from typing import Final
 
-from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
-from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_query.accumulators.core import cannot_fail
 from psdb_query.context import CompileContext
 from psdb_query.filters.conditions import can_fail
 from psdb_query.projections.tree import Compute
-from psdb_query.sorting import compile_sort
 from psdb_query.stages.grouping.group import GroupStage
+from psdb_query.stages.joins.match_order import MatchOrder
 from psdb_query.stages.model import SELECTING_STAGES, Run, Stage, collect
 from psdb_query.stages.ports import Batch, ForeignSource
 from psdb_query.stages.streaming.match import MatchStage
@@ -142,7 +140,7 @@ class FullRead:
         self,
         read: Callable[[], AsyncIterator[Batch]],
         useful: float = inf,
-        order: Document | None = None,
+        order: MatchOrder | None = None,
     ) -> Batch | None:
         """Return the documents of a read, or None if the join is to continue with queries.
 
@@ -172,8 +170,7 @@ class FullRead:
             found = await collect(read(), bytes_max, most)
             self._is_open = found is None and (not is_last or bytes_max < self._run.memory_bytes)
             if found and order:
-                sorter = compile_sort(order, self._context)
-                return paced_sorted(found, lambda doc: sorter.key(doc, self._run.env))
+                return order.arranged(found, self._context, self._run.env)
             return found
         return None
 

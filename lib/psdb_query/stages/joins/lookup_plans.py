@@ -47,7 +47,6 @@ from psdb_query.dependencies import Dependencies
 from psdb_query.expressions.core import Expr
 from psdb_query.filters.conditions import Comparison, Condition, Junction, required_conditions
 from psdb_query.sizes import sizes_of
-from psdb_query.stages.grouping.group import ignores_order
 from psdb_query.stages.joins.cached_input import CachedInput, EqualityKey, equalities, run_over
 from psdb_query.stages.joins.full_read import (
     COLUMN_SPEEDUP,
@@ -230,17 +229,19 @@ class Join:
         self, reader: Pipeline, path: str, *, is_equality: bool, useful: float = inf
     ) -> Batch | None:
         """Try to read the input of a pipeline, in the order of the queries on an indexed path."""
-        if path and not ignores_order(reader.stages):
+        if path:
             whole = await self.foreign.view() or self._full_scan
             if self._prefix:
                 whole = compile_slice(self._stage, [*whole.spec, *self._prefix])
-            kept = await order_of_queries(self.foreign, path, whole, is_equality=is_equality)
+            kept = await order_of_queries(
+                self.foreign, path, whole, reader, is_equality=is_equality
+            )
             if kept is None:
                 self._full_read.give_up()
                 return None
             self._order = kept
         read = partial(self._read_all, self._prefix, reader)
-        return await self._full_read.attempt(read, useful, self._order.sort)
+        return await self._full_read.attempt(read, useful, self._order)
 
     def _waiting_queries(self, envs: list[Env], values: list[list[Any]]) -> list[int]:
         """Return the number of subqueries that remain at each document, or 0 if it needs none."""
