@@ -56,6 +56,9 @@ def read(request):
         {"insert": "o", "documents": TIMED[:600]},
         *({"create": name, "viewOn": "o", "pipeline": each} for name, each in ORDER_VIEWS.items()),
         {"create": "newest", "viewOn": "o", "pipeline": [FIRST_OF_EACH]},
+        {"createIndexes": "tags", "indexes": [{"key": {"a": 1}, "name": "a"}]},
+        {"insert": "tags", "documents": [e | {"a": [e["k"], e["k"] + 1]} for e in EVENTS[:600]]},
+        {"create": "tagged", "viewOn": "tags", "pipeline": VIEWS["short"]},
     ]
     with simulated(sharded=request.param) as (deployment, _):
         send = scripts.sender(deployment)
@@ -468,3 +471,11 @@ def test_a_copied_condition_that_fails_decodes_only_its_own_fields(read, monkeyp
         {"$limit": 1},
     )
     assert (found, seen) == ([TIMED[3] | {"valid": True, "b": 1}], {"m"})
+
+
+@on_a_member
+def test_a_full_read_returns_a_match_of_several_values_once(read):
+    keys = {"$set": {"keys": ["$k", {"$add": ["$k", 1]}]}}
+    found, cost = read("c", keys, join("tagged", localField="keys", foreignField="a"))
+    assert joined_ids(found) == [[n for n in range(600) if abs(n % 20 - e["k"]) < 2] for e in found]
+    assert cost["uses", "fullRead"]

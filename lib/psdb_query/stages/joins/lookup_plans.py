@@ -455,6 +455,8 @@ class EqualityJoin(Join):
             if keys[at] not in ends:
                 found += find(keys[at])
                 ends[keys[at]] = len(found)
+        if self._table is not None:  # unlike the cache, it has one object for each document
+            return list({id(doc): doc for doc in paced(found)}.values())
         ids = {key_of(doc.get("_id")) for doc in paced(found)}
         if len(ids) == len(found):
             return found
