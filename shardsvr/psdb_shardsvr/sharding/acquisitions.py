@@ -134,11 +134,14 @@ class Acquisitions:
         if request.routed is None:
             return None
         expected = request.once(self._expected)
-        if not request.command.stores_result(request.body) and self._versions.admits(
-            request, expected
-        ):
+        request.once(self._log_end)
+        if not _outputs(request) and self._versions.admits(request, expected):
             return None
         return self._admit(request, expected)
+
+    def _log_end(self, _request: Request) -> int:
+        """Return the log position, without a change of which no placement changes."""
+        return self._storage.engine.log_end
 
     async def _admit(self, request: Request, expected: dict[str, RoutingMetadata]) -> None:
         for ns in _outputs(request):
@@ -153,7 +156,8 @@ class Acquisitions:
 
         async def held(request: Request) -> Any:
             expected = request.once(self._expected)
-            self._check(expected)
+            if self._state.sections.closed or request.once(self._log_end) != self._log_end(request):
+                self._check(expected)
             if request.command.kind is Kind.READ:
                 return await self._read(request, expected, run)
             if request.command.name == "createIndexes":
