@@ -43,7 +43,7 @@
 
   // Sorts and groups used to spill only on request.
   if (typeof db !== "undefined") {
-    const shards = db.getSiblingDB("config").shards.distinct("host").map((host) => new Mongo(host.split("/")[1]));
+    const shards = db.getSiblingDB("config").shards.distinct("host").map((host) => new Mongo(host.split(/[/,]/)[1]));
     [db, ...shards].forEach((server) => server.adminCommand({ setParameter: 1, allowDiskUseByDefault: false }));
   }
 
