@@ -19,7 +19,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from functools import cache
 from itertools import filterfalse, repeat, takewhile
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
@@ -36,6 +35,7 @@ from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, pausable
 from psdb_store.log.record_effects import Effects, changes_of
 from psdb_store.records.mvcc import Applied, TailEntry, purge_superseded
 from psdb_store.records.sessions import Run, pack_statements
+from psdb_store.transactions.prepared_versions import PreparedVersions
 from psdb_store.transactions.write_intents import WriteIntents
 from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
@@ -157,7 +157,7 @@ class PreparedTransaction:
         keys = list(filterfalse(intents.keys.__contains__, keys))
         intents.records.update(zip(rids, repeat(self)))
         intents.keys.update(zip(keys, repeat(self)))
-        intents.prepared[self] = cache(changes.versions)
+        intents.prepared[self] = PreparedVersions(changes.versions, self.ended)
         self._held.append((c, rids, keys))
 
     def release(self) -> None:

@@ -12,12 +12,12 @@ might match, and a key that it may remove is not yet a duplicate.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Final, Protocol
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import paced, pausable
-from psdb_store.records.record import Record
+from psdb_store.transactions.prepared_versions import PreparedVersions
 
 CONFLICT: Final = (
     "Caused by :: Write conflict during plan execution and yielding is disabled. :: Please retry "
@@ -65,7 +65,7 @@ class WriteIntents:
     Attributes:
         records: The holder of each record's intent, by record id.
         keys: The holder of each key's intent, by (index name, key).
-        prepared: For each prepared holder, returns the old and new versions of its records.
+        prepared: For each prepared holder, the old and new versions of its records.
     """
 
     __slots__ = ("keys", "prepared", "records")
@@ -73,7 +73,7 @@ class WriteIntents:
     def __init__(self) -> None:
         self.records: dict[int, IntentHolder] = {}
         self.keys: dict[tuple[str, bytes], IntentHolder] = {}
-        self.prepared: dict[IntentHolder, Callable[[], list[Record]]] = {}
+        self.prepared: dict[IntentHolder, PreparedVersions] = {}
 
     def check_decided(self, rids: Iterable[int]) -> None:
         """Raise IntentConflictError if a prepared transaction changes one of the records."""

@@ -19,10 +19,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.errors import MongoError, is_interruption
-from psdb_base.scheduling.pausing import chunks, pausable
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.context import Env
-from psdb_query.filters import Filter, compile_filter
+from psdb_query.filters import Filter, compile_filter, tree
+from psdb_query.filters.filter import conjuncts
 from psdb_query.stages.namespaces import foreign_names
 from psdb_server.auth.grants import Access
 from psdb_server.auth.targets import targets_of
@@ -33,6 +35,7 @@ from psdb_shardsvr.transactions.waiting import wait_for
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+from psdb_store.transactions.prepared_versions import PreparedVersions
 from psdb_store.transactions.write_intents import IntentHolder
 
 
@@ -44,26 +47,48 @@ def has_prepared(collection: Collection) -> bool:
 def conflicts(collection: Collection, filter_: Filter, env: Env) -> Iterator[IntentHolder]:
     """Yield the prepared transactions with a version that a filter could match."""
     prepared = {} if collection.intents is None else dict(collection.intents.prepared)
+    conditions = _conditions(filter_)
     for holder, versions in prepared.items():
-        for records in () if holder.ended.is_set() else chunks(versions(), 5):
-            if holder.ended.is_set() or _could_match(filter_, env, records):
+        if holder.ended.is_set():
+            continue
+        for record in versions.while_undecided(_candidates(versions, filter_)):
+            if _could_match(conditions, record.document(), env):
                 yield holder
                 break
+        else:
+            if holder.ended.is_set():  # during a pause, so its versions were not all examined
+                yield holder
 
 
 @pausable
-def _could_match(filter_: Filter, env: Env, records: list[Record]) -> bool:
-    if filter_.is_scripted or filter_.text or filter_.near:  # these need a thread or an index
-        return True
-    try:
-        for record in records:
-            if filter_.matches(record.document(), env):
-                return True
-    except MongoError as error:
-        if is_interruption(error):
-            raise
-        return True  # the statement fails only if this version remains
-    return False
+def _conditions(filter_: Filter) -> list[Filter]:
+    """Return the conjuncts that need neither a thread nor an index. The others may be true."""
+    parts = (Filter({}, node, filter_.context) for node in paced(conjuncts(filter_.tree), 50))
+    return [each for each in parts if not (each.is_scripted or each.text or each.near)]
+
+
+@pausable
+def _candidates(versions: PreparedVersions, filter_: Filter) -> list[Record]:
+    """Narrow the versions by an equality, so that a point write does not read all of them."""
+    found, context = versions.all(), filter_.context
+    for node in paced(conjuncts(filter_.tree)):
+        if isinstance(node, tree.Compare) and node.op == "$eq" and type(node.value) in SCALAR_TYPES:
+            if found and context.uses("indexScans"):
+                equal = versions.with_value(node.path, node.value, context.collation)
+                found = min(found, equal, key=len)
+    return found
+
+
+@pausable
+def _could_match(conditions: list[Filter], document: Document, env: Env) -> bool:
+    for condition in conditions:
+        try:
+            if not condition.matches(document, env):
+                return False
+        except MongoError as error:  # the statement fails only if this version remains
+            if is_interruption(error):
+                raise
+    return True
 
 
 @pausable

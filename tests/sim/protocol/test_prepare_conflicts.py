@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager
+from functools import partial
+from unittest.mock import patch
 
 import pytest
 
+from psdb_shardsvr.transactions import prepare_conflicts
 from sim.operations.scripted import DB, A, B, C, scripted
 from sim.protocol.steps import (
     Transaction,
@@ -130,3 +133,29 @@ async def test_an_unsharded_collection_through_another_router(cluster, kind):
     if kind == "transaction":
         await second.commit()
     assert await stored(cluster, "u") == [{"_id": 1, "n": 7}]
+
+
+@pytest.mark.workload
+@scripted
+async def test_only_the_versions_that_a_filter_allows_are_examined(cluster):
+    await on_two_shards(cluster, numbered([101], p=[0, 0], s="cat"))
+    indexes = [{"key": {"p": "2d"}, "name": "p"}, {"key": {"s": "text"}, "name": "s"}]
+    await cluster.data(createIndexes="c", indexes=indexes)
+    transaction = Transaction(cluster)
+    documents = numbered([1, *range(200, 300)], s="cat", a=[{"b": [1.0, "X"]}])
+    await transaction.run(insert="c", documents=documents)
+    modify = partial(cluster.reply, DB, findAndModify="c", update={"$inc": {"n": 1}}, maxTimeMS=200)
+    text, prepared = {"$text": {"$search": "cat"}}, {"k": {"$gte": 200}}
+    async with held(
+        cluster, cluster.primary(B), "_shardsvrDecideTransaction", transaction.commit()
+    ):
+        for query in (text, {"p": {"$near": [0, 0]}}):
+            reply = await modify(query={"k": {"$gt": 100, "$lt": 200}, **query})
+            assert reply["value"]["k"] == 101
+        with patch.object(prepare_conflicts, "_could_match", side_effect=AssertionError):
+            assert (await modify(query={"s": "cat", "k": 101}))["value"]["n"] == 2
+        for query in (text, {"a.b": 1}, {"a.0.b.1": "X"}):
+            assert (await modify(query=prepared | query))["code"] == 50
+        assert (await modify(query=prepared | {"a.b": "x"}))["value"] is None
+        collation = {"locale": "en", "strength": 1}
+        assert (await modify(query=prepared | {"a.b": "x"}, collation=collation))["code"] == 50
