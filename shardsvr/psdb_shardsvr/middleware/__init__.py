@@ -20,6 +20,8 @@ defaults
     Applies the cluster's default read concern and time limit to a read that has none.
 write block
     Rejects user writes while `setUserWriteBlockMode` is on.
+departure
+    Makes a removed shard drop its orphans before it takes a direct write.
 
 The middleware around a write, outermost first:
 

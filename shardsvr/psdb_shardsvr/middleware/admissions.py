@@ -25,6 +25,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.profiler import Profiler
 from psdb_shardsvr.middleware import write_block
 from psdb_shardsvr.middleware.local_database import LocalDatabase
+from psdb_shardsvr.migration.departure import before_write
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.prepare_conflicts import decided, results_decided
@@ -179,6 +180,14 @@ class Admissions:
 
     def has_version(self, template: RequestTemplate, routed: RoutingMetadata | None) -> bool:
         return routed is None or self._versions.mismatch(template.ns, routed) is None
+
+    def departure(self, request: Request[Any]) -> Awaitable[None] | None:
+        if request.routed is None and self._identity.is_leaving:
+            return before_write(request.node.migrations, request)
+        return None
+
+    def is_staying(self, _template: RequestTemplate, _routed: RoutingMetadata | None) -> bool:
+        return not self._identity.is_leaving
 
     def raw_data(self, request: Request) -> None:
         if not request.generic.raw_data:

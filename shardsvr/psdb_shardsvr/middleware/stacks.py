@@ -85,6 +85,11 @@ def _standalone_step(admissions: Admissions) -> Admission:
     return DeclaredAdmission("standalone", admissions.standalone, no_op=no_op)
 
 
+def _departure_step(admissions: Admissions) -> Admission:
+    no_op = NoOp(per_epoch=admissions.is_staying)
+    return DeclaredAdmission("departure", admissions.departure, _writes_locally, no_op=no_op)
+
+
 def _direct_write_step(writes: WriteLayers) -> Middleware:
     return DeclaredMiddleware(
         "direct write",
@@ -154,6 +159,7 @@ def command_stack(
             ),
             DeclaredAdmission("defaults", admissions.defaults, _reads_at_levels, no_op=unset),
             DeclaredAdmission("write block", admissions.write_block, _writes_locally, no_op=unset),
+            _departure_step(admissions),
         ),
         (
             *_direct_steps(direct),
@@ -212,6 +218,7 @@ def transaction_stack(
                 no_op=NoOp(admissions.has_no_critical_section, admissions.has_version),
             ),
             DeclaredAdmission("write block", admissions.write_block, _writes_locally, no_op=unset),
+            _departure_step(admissions),
         ),
         (
             *_direct_steps(direct),

@@ -3,13 +3,17 @@
 Its sharded collections contain only orphans, but a cursor that predates their migration may still
 return those. The removal does not wait for an idle cursor. The shard instead marks its identity as
 `leaving`, and drops the collections, the metadata and the identity after its last reader.
+It does so at once if the set gets a new use, whose documents could not be told from the orphans.
 """
 
 from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.scheduling.pausing import yield_point
+from psdb_server.auth.targets import written_namespaces
+from psdb_server.dispatch.command import Request
 from psdb_shardsvr.core.shard_identity import LEAVING, SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_shardsvr.migration import stranded
 from psdb_shardsvr.migration.context import Migrations
@@ -37,6 +41,13 @@ async def finish(migrations: Migrations, *, awaits_readers: bool = True) -> None
                 unit.remove(collection, SHARD_IDENTITY)
                 delete_metadata(migrations.storage.engine, unit)
                 unit.commit()
+
+
+async def before_write(migrations: Migrations, request: Request) -> None:
+    """Complete the departure before a client stores anything in the set."""
+    if any(db not in INTERNAL_DATABASES for db, _ in written_namespaces(request)):
+        async with migrations.storage.fsync_lock.passage(request.op):
+            await finish(migrations, awaits_readers=False)
 
 
 def _has_readers(migrations: Migrations) -> bool:

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from sim.operations.scripted import DB, A, B, C, scripted
-from sim.protocol.steps import client_of, drained, fail_point, numbered
+from sim.protocol.steps import Transaction, client_of, drained, fail_point, numbered
 from sim.sharded import PORT
 
 pytestmark = pytest.mark.workload
@@ -161,3 +161,38 @@ async def test_a_stream_is_resumable_after_its_only_shard_has_crashed(cluster):
     )
     more = await cluster.reply(DB, getMore=cursor["id"], collection="c")
     assert more.get("errorLabels") == ["ResumableChangeStreamError"]
+
+
+async def leave_with_cursor(cluster, shard, command):
+    await cluster.shard(numbered(range(2000)))
+    await cluster.move(0, shard)
+    await cluster.data(find="c", batchSize=2)
+    await cluster.move(0, C)
+    assert [(await cluster.admin(**command))["state"] for _ in range(2)] == ["started", "completed"]
+
+
+@pytest.mark.parametrize("write", ["insert", "$merge", "transaction"])
+@scripted
+async def test_a_removed_shard_keeps_what_is_written_to_it(cluster, write):
+    await leave_with_cursor(cluster, B, {"removeShard": B})
+    direct, documents = cluster.direct(cluster.primary(B)), numbered([5])
+    if write == "insert":
+        await direct.command(DB, {"insert": "c", "documents": documents})
+    elif write == "$merge":
+        pipeline = [{"$documents": documents}, {"$merge": "c"}]
+        await direct.command(DB, {"aggregate": 1, "pipeline": pipeline, "cursor": {}})
+    else:
+        transaction = Transaction(cluster, client=direct)
+        await transaction.run(insert="c", documents=documents)
+        assert (await transaction.commit())["ok"]
+    assert cluster.primary(B).member.identity.shard_name is None
+    assert (await direct.command(DB, {"find": "c"}))["cursor"]["firstBatch"] == documents
+
+
+@scripted
+async def test_a_config_shard_returns_without_its_orphans(cluster):
+    await cluster.admin(transitionFromDedicatedConfigServer=1)
+    await leave_with_cursor(cluster, "config", {"transitionToDedicatedConfigServer": 1})
+    await cluster.admin(transitionFromDedicatedConfigServer=1)
+    member = cluster.primary().member
+    assert member.engine.collections(DB) == member.sharding.tasks(f"{DB}.c") == []

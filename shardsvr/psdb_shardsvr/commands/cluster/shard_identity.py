@@ -31,6 +31,7 @@ async def set_identity(request: Request[Member]) -> Reply:
 
     Raises IllegalOperation (20) if the server lacks the role or belongs to another cluster.
     """
+    await departure.finish(request.node.migrations, awaits_readers=False)
     async with request.node.coordinators.lock(departure.IDENTITY_LOCK):
         return await _set_identity(request)
 
