@@ -59,12 +59,12 @@ async def get_time_key(request: Request[ConfigMember]) -> Reply:
 async def get_shards(request: Request[ConfigMember]) -> Reply:
     """Return all shards, and the resume token up to which events of removed shards are lost."""
     cluster = request.node.cluster
-    removed = [str(row["lastEvent"]) for row in cluster.store.unordered("removedShards")]
+    removed = cluster.store.documents("removedShards")
     return {
         "shards": cluster.store.documents("shards"),
         "clusterId": request.node.cluster_id,
-        "hasRemoved": bool(removed),
-        "lostUpTo": max(removed, default=""),
+        "removedJoinedAt": [row["topologyTime"] for row in removed if "topologyTime" in row],
+        "lostUpTo": max((str(row["lastEvent"]) for row in removed), default=""),
         "foreign": engines.for_routers(cluster.store),
     }
 

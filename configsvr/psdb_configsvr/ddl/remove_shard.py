@@ -114,9 +114,12 @@ async def _unregister(cluster: ClusterContext, row: Document) -> bool:
     is_draining = (cluster.store.find("shards", row["_id"]) or row).get("draining")
     if not is_draining or any(_remaining(cluster.store, row["_id"]).values()):
         return False
+    removed = {"_id": row["_id"], "host": row["host"], "lastEvent": last}
+    first = cluster.store.find("removedShards", row["_id"]) or row
+    if "topologyTime" in first:  # change streams must know which shard was the cluster's first
+        removed["topologyTime"] = first["topologyTime"]
     cluster.store.write(
-        [("removedShards", {"_id": row["_id"], "host": row["host"], "lastEvent": last})],
-        [("shards", row["_id"]), (LOGINS, row["host"])],
+        [("removedShards", removed)], [("shards", row["_id"]), (LOGINS, row["host"])]
     )
     await cluster.store.settled()
     await cluster.store.note("removeShard", "", {"shard": row["_id"]})

@@ -108,7 +108,7 @@ class RoutingTable:
         sharded_views: Views known to be defined on sharded collections.
         pipelines: The statement cache for pipelines, which do not depend on a placement.
         joined: The cluster time at which each shard was added.
-        has_removed: Whether a shard has ever been removed.
+        first_joined: That of the first shard, even if it has been removed.
         events_lost_up_to: The resume token below which removed shards may have had events.
     """
 
@@ -139,7 +139,7 @@ class RoutingTable:
         self._last_maps: dict[str, ChunkMap] = {}
         self.events_lost_up_to = ""
         self.joined: dict[str, int] = {}
-        self.has_removed = False
+        self.first_joined = 0
 
     # -- shards --------------------------------------------------------------------------------
 
@@ -178,12 +178,13 @@ class RoutingTable:
             self._channels.introduce(cluster_id)
         rows: list[Document] = reply["shards"]
         self.events_lost_up_to = reply.get("lostUpTo", "")
-        self.has_removed = bool(reply.get("hasRemoved") or self.events_lost_up_to)
         self.joined = {
             row["_id"]: timestamp_to_int(row["topologyTime"]) if "topologyTime" in row else 0
             for row in rows
             if "engine" not in row
         }
+        removed = map(timestamp_to_int, reply.get("removedJoinedAt", ()))
+        self.first_joined = min([*self.joined.values(), *removed], default=0)
         foreign: Document = reply.get("foreign", {})
         self.foreign_databases, self.returned_databases = (
             foreign.get("away", {}),

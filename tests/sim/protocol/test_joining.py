@@ -196,3 +196,18 @@ async def test_a_config_shard_returns_without_its_orphans(cluster):
     await cluster.admin(transitionFromDedicatedConfigServer=1)
     member = cluster.primary().member
     assert member.engine.collections(DB) == member.sharding.tasks(f"{DB}.c") == []
+
+
+@scripted
+async def test_a_stream_survives_the_conversion_of_its_set_and_a_removal(cluster):
+    rows = [("databases", DB), *(("shards", name) for name in (A, B, C))]
+    cluster.primary().member.cluster.store.write([], rows)
+    direct = cluster.direct(new := await cluster.other_set("new"))
+    start = (await direct.command(DB, {"create": "c"}))["operationTime"]
+    await direct.command(DB, {"insert": "c", "documents": [{"_id": 1}]})
+    await cluster.admin(**adding(new))
+    await cluster.admin(**adding(await cluster.other_set("other"), "other"))
+    await remove(cluster, "other")
+    opened = await watch(cluster, startAtOperationTime=start)
+    more = await cluster.data(getMore=opened["cursor"]["id"], collection="c")
+    assert [event["documentKey"] for event in more["cursor"]["nextBatch"]] == [{"_id": 1}]

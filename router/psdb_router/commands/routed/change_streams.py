@@ -104,7 +104,7 @@ def _joined_since(routing: RoutingTable, start: str | None) -> dict[str, Documen
     Its earlier log is not the cluster's, and may show the drop of a database of the same name. The
     first shard is the exception, so that a stream survives the conversion of its replica set.
     """
-    first = 0 if routing.has_removed else min(routing.joined.values(), default=0)
+    first = routing.first_joined
     return {
         shard: {"startAtOperationTime": int_to_timestamp(at)}
         for shard, at in routing.joined.items()
