@@ -87,7 +87,12 @@ def _standalone_step(admissions: Admissions) -> Admission:
 
 def _departure_step(admissions: Admissions) -> Admission:
     no_op = NoOp(per_epoch=admissions.is_staying)
-    return DeclaredAdmission("departure", admissions.departure, _writes_locally, no_op=no_op)
+    return DeclaredAdmission(
+        "departure",
+        admissions.departure,
+        lambda command: command.writes_locally or command.uses_others,
+        no_op=no_op,
+    )
 
 
 def _direct_write_step(writes: WriteLayers) -> Middleware:
