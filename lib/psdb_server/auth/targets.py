@@ -14,13 +14,14 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from psdb_base.errors import MongoError
+from psdb_server.arguments.namespaces import BUCKETS
 from psdb_server.arguments.writes import bulk_namespaces
 from psdb_server.auth.accounts import Account, EffectiveRoles, Name
 from psdb_server.auth.grants import Access
 from psdb_server.auth.resources import CLUSTER, Privilege, Resource
 from psdb_server.auth.rules import Check
 from psdb_server.declarations.model import Kind
-from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.command import Command, Request
 
 _ACCESS: Final = {
     "find": Access.READ,
@@ -49,6 +50,11 @@ class _Recorder(Check):
 def targets_of(request: Request) -> list[Target]:
     """Return a request's targets, up to its first invalid argument, which the handler reports."""
     return request.once(_derive)
+
+
+def placed_as(command: Command, name: str) -> str:
+    """Return the collection whose placement a command uses: for a dump of buckets, their series."""
+    return name.removeprefix(BUCKETS) if command.is_query and not command.uses_others else name
 
 
 def written_namespaces(request: Request) -> list[Resource]:

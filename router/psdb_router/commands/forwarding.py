@@ -36,6 +36,7 @@ from psdb_router.server import Router
 from psdb_router.transactions.sessions import with_body
 from psdb_router.writes.statements import Result
 from psdb_server.arguments.namespaces import BUCKETS, reads_statistics
+from psdb_server.auth.targets import placed_as
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.command import Command, Handler, Request
 from psdb_server.dispatch.error_labels import STALE_CODES, after_effect
@@ -115,8 +116,10 @@ def route_for(name: str, **routing: Any) -> Route:
 async def _answer(request: Request[Router], route: Route, number: int = 1) -> Any:
     """Run a command; if it reads a view on sharded collections, run the equivalent pipeline."""
     name = request.target if type(request.target) is str and not route.database_level else ""
-    if name.startswith(BUCKETS) and reads_statistics(request.body):
-        name = await _resolve_buckets(request, name)
+    if name.startswith(BUCKETS):
+        if reads_statistics(request.body):
+            name = await _resolve_buckets(request, name)
+        name = placed_as(route, name)
     router, attempt = request.node, partial(_attempt, request, route, name)
     try:
         try:

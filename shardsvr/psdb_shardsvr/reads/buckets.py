@@ -6,6 +6,7 @@ on the fly, and a bucket inserted there is unpacked.
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterable
 from typing import Any, Final
 
@@ -16,6 +17,7 @@ from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec, bson_column
 from psdb_base.errors import Code, MongoError
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_server.arguments.namespaces import BUCKETS
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
@@ -36,6 +38,7 @@ _READS_ALL: Final = frozenset(
     {
         "$clusterTime",
         "$db",
+        ORIGINAL_SHAPE_HASH,
         "$readPreference",
         "apiVersion",
         "batchSize",
@@ -76,9 +79,9 @@ class BucketSource:
     `options` is the collection's `timeseries` option.
     """
 
-    def __init__(self, source: Any, options: Document) -> None:
+    def __init__(self, source: Any, options: Document, shard: str) -> None:
         self._source = source
-        self._packer = Packer(options)
+        self._packer = Packer(options, shard)
         self._ready: list[bytes] = []
 
     @property
@@ -108,13 +111,13 @@ class Packer:
     `options` is the collection's `timeseries` option.
     """
 
-    def __init__(self, options: Document) -> None:
+    def __init__(self, options: Document, shard: str) -> None:
         self._time = options["timeField"]
         self._meta = options.get("metaField")
         self._span_ms = 1000 * options["bucketMaxSpanSeconds"]
         self._open: dict[tuple[bytes, int], list[Document]] = {}
         self._bytes: dict[tuple[bytes, int], int] = {}
-        self._made = 0
+        self._made = zlib.crc32(shard.encode()) << 32  # the shards of a dump must not repeat an id
 
     def add(self, measurements: Iterable[Document]) -> list[Document]:
         """Add measurements, and return the buckets that became full."""

@@ -26,7 +26,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import UNSHARDED, RoutingMetadata, ShardVersion
 from psdb_server.auth.grants import Access
-from psdb_server.auth.targets import targets_of, written_namespaces
+from psdb_server.auth.targets import placed_as, targets_of, written_namespaces
 from psdb_server.declarations.model import Kind
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.middleware import Run
@@ -227,7 +227,8 @@ def _stated(request: Request) -> dict[str, RoutingMetadata]:
         return {row["ns"]: _of_row(row) for row in routed.sources}
     if type(target) is dict:
         target = next(iter(target.values()), None)  # explain
-    return {f"{request.db}.{target if type(target) is str else ''}": routed}
+    name = placed_as(request.command, target) if type(target) is str else ""
+    return {f"{request.db}.{name}": routed}
 
 
 def _of_row(row: Document) -> RoutingMetadata:

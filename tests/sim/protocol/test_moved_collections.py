@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from sim.operations.scripted import NS, B, scripted
-from sim.protocol.steps import numbered
+import pytest
+from bson.datetime_ms import DatetimeMS
+
+from sim.operations.scripted import DB, NS, B, scripted
+from sim.protocol.steps import client_of, drained, numbered
 
 
 @scripted
@@ -19,3 +22,26 @@ async def test_search_indexes_change_on_the_owner(cluster):
     assert await names() == ["text"]
     await cluster.data(dropSearchIndex="c", name="text")
     assert await names() == []
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("is_sharded", [False, True])
+@scripted
+async def test_a_dump_of_buckets_has_each_measurement_once(cluster, is_sharded):
+    await cluster.data(create="t", timeseries={"timeField": "t", "metaField": "k"})
+    await cluster.data(insert="t", documents=[{"t": DatetimeMS(0), "k": k} for k in range(6)])
+    stale, name = client_of(cluster, second_router=True), "system.buckets.t"
+    await stale.command(DB, {"find": name})
+    if is_sharded:
+        await cluster.admin(shardCollection="d.t", key={"k": 1})
+        await cluster.admin(split=f"d.{name}", middle={"meta": 3})
+        await cluster.admin(moveChunk=f"d.{name}", find={"meta": 3}, to=B)
+    else:
+        await cluster.admin(moveCollection="d.t", toShard=B)
+    opened = await stale.command(DB, {"find": name, "batchSize": 2})
+    assert opened["cursor"]["ns"] == f"d.{name}"
+    buckets = await drained(stale, opened)
+    assert sorted(bucket["meta"] for bucket in buckets) == list(range(6))
+    assert len({bucket["_id"] for bucket in buckets}) == 6
+    assert (await cluster.data(count=name))["n"] == 1 + is_sharded
+    assert (await cluster.reply(DB, find=name, filter={"meta": 1}))["code"] == 115

@@ -31,6 +31,7 @@ from psdb_router.reads.explain import for_shards, merged, server_info, single_sh
 from psdb_router.server import Router
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.arguments.numbers import shortest
+from psdb_server.auth.targets import placed_as
 from psdb_server.dispatch.command import Request
 from psdb_server.execution.explain_size import within_size_limit
 from psdb_server.peers.messages import STATEMENT_FIELDS, without_times
@@ -272,7 +273,9 @@ async def rewritten(request: Request[Router], rewrite: Callable[[str, Document],
     This is a route's `custom` handler, so it returns NotImplemented for a sharded collection.
     """
     name = request.target
-    placement = await request.node.routing.find(request.db, name if type(name) is str else "")
+    placement = await request.node.routing.find(
+        request.db, placed_as(request.command, name) if type(name) is str else ""
+    )
     if isinstance(placement, ChunkMap):
         return NotImplemented
     return await request.node.forwarder.forward_and_rewrite(

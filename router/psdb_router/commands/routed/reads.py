@@ -60,7 +60,7 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
     return await first_batch(
         request,
         source,
-        chunk_map.ns,
+        f"{request.db}.{request.target}",
         int(size),
         single=bool(body.get("singleBatch")),
         interrupt=source.close,

@@ -132,7 +132,8 @@ async def find(request: Request[Member]) -> Reply:
     measurements = buckets.time_series_of(request.node.collections, request)
     if measurements is not None:
         source = open_find(request, measurements)
-        packed = buckets.BucketSource(source, measurements.options["timeseries"])
+        shard = request.node.identity.shard_name or ""
+        packed = buckets.BucketSource(source, measurements.options["timeseries"], shard)
         return await first_batch(request, packed)
     collection = find_collection(request)
     if collection is not None and collection.is_view:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from psdb_base.scheduling.large_requests import is_large_request
+from psdb_server.auth.targets import placed_as
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning.lookup_plans import has_lookups
@@ -12,7 +13,8 @@ from psdb_store.records.collection import Collection
 
 def source_of(request: Request[Member], collection: Collection) -> Source:
     state = request.node.collections.state_of(request.op, collection)
-    return Source(request.op, state, request.node.acquisitions.scope(request, request.target))
+    name = placed_as(request.command, str(request.target))
+    return Source(request.op, state, request.node.acquisitions.scope(request, name))
 
 
 def prepared_source(request: Request[Member], collection: Collection | None) -> Source | None:
