@@ -14,6 +14,7 @@ from psdb_base.identifiers import resume_tokens
 from psdb_query.event_pipeline import EventPipeline
 from psdb_query.stages.events.change_stream import NAME, check_stream_read_concern
 from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.catalog.stale_retry import stale_placement
 from psdb_router.change_streams.merged import MergedEvents, find_move, shards_changed_error
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.foreign.change_streams import moved_error, truncate_batch
@@ -250,7 +251,12 @@ async def _open_on_all(
     source.open(streams)
     if failure is not None:
         raise failure
-    await source.check_shards()
+    try:
+        await source.check_shards()
+    except MongoError as error:
+        if error.code == Code.RETRY_CHANGE_STREAM:  # drivers resume only a stream that has opened
+            raise stale_placement(f"{db}.{collection}") from error
+        raise
 
 
 async def _reply(
