@@ -293,13 +293,14 @@ class WriteBatch:
     def _follow_resharding(self, placement: ChunkMap | Target, write: Write) -> None:
         """Carry a multi-write's remaining ranges over a resharding.
 
-        Raises QueryPlanKilled (175) if the collection has been replaced by a different one.
+        Raises QueryPlanKilled (175) if the collection has been replaced by a different one. A
+        transaction gets WriteConflict (112), so that drivers run it again.
         """
         current = placement.moved if isinstance(placement, Target) else placement
         if current is None or original_uuid(current.row) != original_uuid(write.collection):
-            raise MongoError(
-                Code.QUERY_PLAN_KILLED, f"{self.ns} was dropped or recreated during the write"
-            )
+            in_transaction = self.passthrough.op.transaction is not None
+            code = Code.WRITE_CONFLICT if in_transaction else Code.QUERY_PLAN_KILLED
+            raise MongoError(code, f"{self.ns} was dropped or recreated during the write")
         if current.row["timestamp"] != write.collection["timestamp"]:
             write.former_ranges += (
                 {"key": write.collection["key"], "ranges": _bounds(write.remaining or [])},

@@ -4,8 +4,16 @@ from __future__ import annotations
 
 import asyncio
 
-from sim.operations.scripted import scripted
-from sim.protocol.steps import TRANSIENT, Transaction, is_waiting, numbered, on_two_shards, stored
+from sim.operations.scripted import NS, B, scripted
+from sim.protocol.steps import (
+    TRANSIENT,
+    Transaction,
+    held,
+    is_waiting,
+    numbered,
+    on_two_shards,
+    stored,
+)
 
 
 @scripted
@@ -19,3 +27,14 @@ async def test_a_transaction_yields_to_the_drop_that_waits_for_it(cluster):
     assert reply["errorLabels"] == TRANSIENT
     await drop
     assert await stored(cluster) == []
+
+
+@scripted
+async def test_a_transaction_whose_collection_is_renamed_between_two_shards(cluster):
+    await on_two_shards(cluster, numbered([1, 101]))
+    update = {"q": {}, "u": {"$set": {"n": 1}}, "multi": True}
+    statement = Transaction(cluster).run(update="c", updates=[update])
+    async with held(cluster, cluster.primary(B), "update", statement) as task:
+        await cluster.admin(renameCollection=NS, to=f"{NS}2")
+    assert task.result()["errorLabels"] == TRANSIENT
+    assert await stored(cluster, "c2") == numbered([1, 101])
