@@ -68,9 +68,10 @@ async def _step_down(cluster, message):
 
 
 async def _lag(cluster, message):
-    for name in SHARDS:
-        primary, _, secondary = cluster.sets[name]
-        cluster.fabric.cut(primary.name, secondary.name)
+    """Delay one secondary of one shard. Successive moments take turns among all of them."""
+    links = [(cluster.sets[name][0], node) for name in SHARDS for node in cluster.sets[name][1:]]
+    primary, secondary = links[message.number % len(links)]
+    cluster.fabric.cut(primary.name, secondary.name)
     cluster.loop.call_later(LAG_SECONDS, cluster.fabric.heal)
 
 

@@ -25,6 +25,7 @@ class Message:
     pipe: TappedPipe
     command: str
     is_reply: bool
+    number: int
 
     @property
     def replies(self):
@@ -58,7 +59,9 @@ class TappedPipe(Pipe):
             if not self._is_reply:
                 self.command = self._command_of(raw)
             if command := self.target.out.command if self._is_reply else self.command:
-                self.fabric.observe(Message(self, command, self._is_reply), raw)
+                self.fabric.observe(
+                    Message(self, command, self._is_reply, len(self.fabric.messages)), raw
+                )
         super().push(data)
 
     def _command_of(self, raw):
@@ -123,7 +126,7 @@ class TappedFabric(Fabric):
             self.trace(f"{message} {'' if message.command == LOG_ENTRY else _text_of(raw)}")
         if message.is_reply and message.caller in CLIENTS:
             return  # the same moment as the client's next request
-        if len(self.messages) == self._wanted:
+        if message.number == self._wanted:
             self.trace("held")
             self._stopped = self._pipes_that_hold(message)
             for pipe in self._stopped:

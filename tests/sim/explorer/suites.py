@@ -94,7 +94,7 @@ def faults(seed):
         held = partial(_typical, request, change="migrate", moment=REQUEST_HELD)
         yield from held(context, fault="lost-reply", message=EVERY)
         yield from held(context, fault=next(rotation), message=COMMANDS)
-        yield from held("secondary", fault="lagging-secondary", message=COMMANDS)
+        yield from held("secondary", fault="lagging-secondary", message=EVERY)
     for change, fault in zip(CHANGES, rotation, strict=False):
         yield from _typical(
             *rng.choice(KINDS), change, fault=fault, moment=CHANGE_HELD, message=COMMANDS
