@@ -106,6 +106,21 @@ def test_unique_values_that_become_equal_all_remain(tmp_path, bare, is_written_w
         assert list(client.test.c.find()) == [{"_id": "a", "word": "a", "n": 1}]
 
 
+@pytest.mark.skipif(bool(optional.absence("icu")), reason="needs ICU")
+def test_a_repair_keeps_unique_values_that_have_become_equal(tmp_path, bare):
+    documents = [{"_id": word, "word": word} for word in ("мои", "мой")]
+    with serving(tmp_path, None, crashes=False) as client:
+        c = client.test.create_collection("c", collation={"locale": "ru", "strength": 1})
+        c.create_index("word", unique=True)
+        c.insert_many([*documents, {"_id": "damaged"}])
+    (path,) = tmp_path.glob("psdb-data/**/data/test/c/*.jsonl")
+    path.write_bytes(path.read_bytes().replace(b"damaged", b"#######"))
+    done = python(bare, "-m", "psdb", "repair", "--dbpath=psdb-data", cwd=tmp_path)
+    with serving(tmp_path, None) as client:
+        assert list(client.test.c.find({"word": {"$exists": True}})) == documents
+    assert "equals another one under the collation" in done.stdout + done.stderr
+
+
 def test_only_a_lasting_server_flushes_the_drive_on_macos(tmp_path):
     flushed = tmp_path / "flushed"
     as_on_macos = f"""
