@@ -3,8 +3,8 @@
 The call of an async function becomes a task of `api/promises.js`, which notices an unhandled
 rejection. A `typeof` test is announced to `api/refusals.js`, so that it does not end the script:
 
-    async function f(a) {…}    function f(...all) {return __shell.task(async (a) => {…}, all)}
-    async a => …               (...all) => {return __shell.task(async a => …, all)}
+    async function f(a) {…}    function f(ALL) {return __shell.task(async (a) => {…}, [ALL])}
+    async a => …               (ALL) => {return __shell.task(async a => …, [ALL])}
     typeof a.b                 __shell.typeOf(() => typeof a.b)
 
 Lines keep their numbers. Each insertion is enclosed in comments, by which `api/main.js` removes it
@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from psdb.shell import syntax
@@ -23,7 +24,6 @@ from psdb.shell.tokens import Token, token_trees
 _KEYWORD: Final = re.compile(r"\b(?:async|typeof)\b")
 _NAME: Final = re.compile(r"(?!\d)[\w$#]+")
 _TASK: Final = "{return __shell.task("
-_TASK_END: Final = ", __arguments)}"
 _DOTS: Final = (".", "?.")
 _END: Final = Token("", 0, 0, [], follows_newline=False, ends_operand=False)
 
@@ -82,19 +82,25 @@ def _suspends(tokens: list[Token]) -> bool:
 def _async_function(tokens: list[Token], at: int) -> Iterator[_Edit]:
     keyword, first, second = tokens[at : at + 3]
     if second.text == "=>" and first.ends_operand:
-        yield _Edit(keyword.start, f"(...__arguments) => {_TASK}")
-        yield _Edit(_arrow_end(tokens, at + 3), _TASK_END)
+        names = _forwarded(first.children if first.text == "(" else [first])
+        yield _Edit(keyword.start, f"({names}) => {_TASK}")
+        yield _Edit(_arrow_end(tokens, at + 3), f", [{names}])}}")
         return
     at += 3 if first.text == "function" and _NAME.match(second.text) else 2
     parameters, body = tokens[at : at + 2]
-    if (parameters.text, body.text) == (
-        "(",
-        "{",
-    ):  # a generator has an asterisk, and stays as it is
+    if parameters.text == "(" and body.text == "{":  # a generator has an asterisk
+        names = _forwarded(parameters.children)
         yield _Edit(keyword.start, "", len(keyword.text))
-        yield _Edit(parameters.start, f"(...__arguments) {_TASK}async ")
+        yield _Edit(parameters.start, f"({names}) {_TASK}async ")
         yield _Edit(parameters.end, " =>")
-        yield _Edit(body.end, _TASK_END)
+        yield _Edit(body.end, f", [{names}])}}")
+
+
+def _forwarded(parameters: list[Token]) -> str:
+    """Return a parameter list that takes all arguments, and keeps the function's `length`."""
+    declared = "".join(token.text for token in parameters).split(",")
+    required = takewhile(lambda one: one and "=" not in one and "..." not in one, declared)
+    return "".join(f"__{at}, " for at, _ in enumerate(required)) + "...__arguments"
 
 
 def _arrow_end(tokens: list[Token], at: int) -> int:

@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 from queue import SimpleQueue
 
-_STACK_BYTES = 4 * 1024 * 1024
+_STACK_BYTES = 24 * 1024 * 1024
 _LOADER = """{
   const { exchange, readModule, runJob } = globalThis;
   for (const name of ["exchange", "readModule", "runJob"]) delete globalThis[name];
@@ -59,7 +59,7 @@ def _main() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     sys.path.append(sys.argv[1])  # the directory in which the shell found QuickJS
     messages: SimpleQueue[str] = SimpleQueue()
-    threading.stack_size(4 * _STACK_BYTES)
+    threading.stack_size(2 * _STACK_BYTES)
     threading.Thread(target=_run, args=(messages,), daemon=True).start()
     for line in sys.stdin:
         messages.put(line.rstrip())

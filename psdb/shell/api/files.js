@@ -3,7 +3,6 @@
 const host = require("host");
 const { refuseOptions } = require("arguments");
 const { bytesOf } = require("buffers");
-const { catchUp } = require("promises");
 const { refusingOthers, unsupported } = require("refusals");
 
 const WRITE_MODES = { a: "ab", "a+": "ab", ax: "xb", w: "wb", "w+": "wb", wx: "xb" };
@@ -11,7 +10,6 @@ const WRITE_MODES = { a: "ab", "a+": "ab", ax: "xb", w: "wb", "w+": "wb", wx: "x
 function call(name, path, parameters) {
   if (typeof path === "number") throw unsupported("file descriptors");
   if (typeof path !== "string") throw new TypeError("the path must be a string");
-  catchUp();
   return host.call(name, { path, ...parameters });
 }
 

@@ -85,7 +85,7 @@ const { toString } = Function.prototype;
 Function.prototype.toString = function () {
   return toString
     .call(this)
-    .replace(/(?:^(?=\(\.\.\.__arguments)| \/\*<psdb\*\/).*?(?:\/\*psdb>\*\/|$)/g, "");
+    .replace(/(?:^(?=\((?:__\d+, )*\.\.\.__arguments)| \/\*<psdb\*\/).*?(?:\/\*psdb>\*\/|$)/g, "");
 };
 
 // The functions that a translated script calls.

@@ -5,17 +5,17 @@
 // collection before an asynchronous `copy` has continued, or after it has failed.
 //
 // The binding of QuickJS does not report unhandled rejections. The shell therefore watches each
-// promise from its creation: by the constructor, by `then`, or by the call of an async function,
-// which `instrumentation.py` makes a task.
+// promise from its creation: by the constructor, by `then`, by an async generator, or by the call
+// of an async function, which `instrumentation.py` makes a task.
 
 const host = require("host");
 
 const { then } = Promise.prototype;
 const timers = new Set();
-const rejections = new Map();
+const rejections = [];
 const handled = new WeakSet();
 let promiseCount = 0;
-let firstOfTask = 0;
+let taskStart = { promise: 0, rejection: 0 };
 let isInJob = false;
 
 // `await` and `then` both read this property, which is the only sign that a promise has a handler.
@@ -26,26 +26,28 @@ Object.defineProperty(Promise.prototype, "constructor", {
   },
 });
 
+const isPlain = (value) => value?.__proto__ === Promise.prototype;
+
 function watch(value) {
   // Watching an instance of a subclass would construct another one, without end.
-  if (value?.__proto__ === Promise.prototype && !handled.has(value)) {
+  if (isPlain(value) && !handled.has(value)) {
     const number = promiseCount++;
-    then.call(value, undefined, (error) => rejections.set(value, { error, number }));
+    then.call(value, undefined, (error) => rejections.push({ promise: value, error, number }));
     handled.delete(value);
   }
   return value;
 }
 
-// Call an async function. In mongosh, its caller continues as soon as it waits, and may then attach
-// handlers to earlier promises, as in `Promise.allSettled([a(), b()])`. Until the call returns, only
-// the promises that are created meanwhile can therefore count as unhandled.
+// Call an async function or a promise's executor. In mongosh, its caller continues as soon as it
+// waits, and may then attach handlers to earlier promises, as in `Promise.allSettled([a(), b()])`.
+// Until the call returns, only the promises that are created meanwhile can count as unhandled.
 function runTask(task) {
-  const outer = firstOfTask;
-  firstOfTask = promiseCount;
+  const outer = taskStart;
+  taskStart = { promise: promiseCount, rejection: rejections.length };
   try {
     return watch(task());
   } finally {
-    firstOfTask = outer;
+    taskStart = outer;
   }
 }
 
@@ -64,17 +66,36 @@ Promise.prototype.then = function (onResult, onError) {
   return watch(then.call(this, onResult, onError));
 };
 
+const asyncGenerator = Object.getPrototypeOf(async function* () {}).prototype;
+for (const name of ["next", "return", "throw"]) {
+  const resume = asyncGenerator[name];
+  asyncGenerator[name] = function (value) {
+    return runTask(() => resume.call(this, value));
+  };
+}
+
 // Static methods, such as `Promise.all`, also construct their results through this proxy.
-exports.Promise = new Proxy(Promise, { construct: (...call) => watch(Reflect.construct(...call)) });
+exports.Promise = new Proxy(Promise, {
+  construct: (...call) => runTask(() => Reflect.construct(...call)),
+});
+
+// The proxy is no promise's constructor, so the built-in method would wrap each promise in another.
+// In `Promise.race`, a settled promise would then lose to a plain value.
+const { resolve } = Promise;
+Promise.resolve = function (value) {
+  return this === exports.Promise && isPlain(value) ? value : resolve.call(this, value);
+};
+
 exports.queueMicrotask = (callback) => void Promise.resolve().then(() => callback());
 
 // Run one job, or one timer that is due by the deadline, and return whether there was any.
 function step(deadline = Infinity) {
   if (runJob()) return true;
   try {
-    for (const [promise, { error, number }] of rejections) {
-      if (handled.has(promise)) rejections.delete(promise);
-      else if (number >= firstOfTask) throw error;
+    for (const rejection of rejections.splice(taskStart.rejection)) {
+      if (handled.has(rejection.promise)) continue;
+      if (rejection.number >= taskStart.promise) throw rejection.error;
+      rejections.push(rejection);
     }
     const [timer] = [...timers].sort((a, b) => a.due - b.due);
     if (!timer || timer.due > deadline) return false;
@@ -125,7 +146,7 @@ exports.clearTimeout = (timer) => void timers.delete(timer);
 exports.abandon = () => {
   while (runJob());
   timers.clear();
-  rejections.clear();
+  rejections.length = 0;
 };
 
 Object.assign(exports, { catchUp, runTask });
