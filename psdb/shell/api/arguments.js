@@ -18,10 +18,9 @@ const CONCERN_FIELDS = {
 function documentOf(value, meaning) {
   const isPlain = Object.prototype.toString.call(value) === "[object Object]";
   if (value instanceof Map || (isPlain && !(value instanceof BsonValue))) return value;
-  // mongosh accepts some other objects.
-  throw (Object(value) === value ? refusal : invalid)(
-    `${meaning} must be a document, such as {a: 1}`,
-  );
+  // mongosh accepts many other values, but no missing one, and no primitive as a filter.
+  const failsInMongosh = meaning === "the filter" ? Object(value) !== value : value === undefined;
+  throw (failsInMongosh ? invalid : refusal)(`${meaning} must be a document, such as {a: 1}`);
 }
 
 const optionalFilter = (value) =>

@@ -28,8 +28,8 @@ class Buffer extends Uint8Array {
   toJSON() {
     return { type: "Buffer", data: [...this] };
   }
-  toString(encoding, start, end) {
-    return conversions(encoding)[0](this.subarray(start, end));
+  toString(encoding, start = 0, end = this.length) {
+    return conversions(encoding)[0](this.subarray(Math.max(start, 0), Math.max(end, 0)));
   }
 }
 refusingMissing("Buffer", Buffer.prototype);

@@ -304,7 +304,7 @@ class Collection extends Explainable {
 
   renameCollection(name, dropTarget = false) {
     if (typeof dropTarget !== "boolean") {
-      throw invalid("renameCollection needs a name, and optionally true to drop the target");
+      throw refusal("renameCollection needs a name, and optionally true to drop the target");
     }
     const to = this._db.getCollection(name).getFullName();
     this._db.getSiblingDB("admin")._write({ renameCollection: this.getFullName(), to, dropTarget });

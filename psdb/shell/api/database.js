@@ -7,7 +7,10 @@ const { Cursor, aggregate } = require("cursor");
 const { invalid, namedError } = require("errors");
 const { withJsonLines } = require("output");
 const { catchUp } = require("promises");
-const { isProbe, refusingMissing } = require("refusals");
+const { isProbe, refusal, refusingMissing } = require("refusals");
+
+// The server rejects the unknown options of a method, whereas mongosh omits them and succeeds.
+const UNKNOWN_OPTION = /^BSON field '\w+\.\w+' is an unknown|is not valid for an index spec/;
 
 class Database {
   constructor(mongo, name, session) {
@@ -32,7 +35,12 @@ class Database {
       readPreference:
         typeof readPreference === "string" ? { mode: readPreference } : readPreference,
     };
-    return host.call(method, { target, command, ...parameters });
+    try {
+      return host.call(method, { target, command, ...parameters });
+    } catch (error) {
+      const isVerbatim = method === "run_command" && !parameters.concern;
+      throw !isVerbatim && UNKNOWN_OPTION.test(error.message) ? refusal(error.message) : error;
+    }
   }
 
   // `concern` names the setting of the connection that applies, if any.

@@ -9,7 +9,7 @@ function namedError(name, message, fields = {}) {
   error.errorLabels ??= [];
   const hasErrorLabel = { value: (label) => error.errorLabels.includes(label) };
   Object.defineProperties(error, { hasErrorLabel });
-  return require("refusals").refusingMissing("MongoError", error);
+  return require("refusals").inheritingRefusals("MongoError", error);
 }
 
 const invalid = (message) =>

@@ -3,11 +3,11 @@
 const host = require("host");
 const { refuseOptions } = require("arguments");
 const { encode } = require("encoder");
-const { warn } = require("errors");
+const { invalid, warn } = require("errors");
 const { connect } = require("mongo");
 const { print, printjson, write } = require("output");
 const promises = require("promises");
-const { refusingMissing, refusingOthers, unsupported } = require("refusals");
+const { refusal, refusingMissing, refusingOthers, unsupported } = require("refusals");
 const { BsonValue, ...types } = require("types");
 
 const { clearTimeout, setTimeout, sleep } = promises;
@@ -34,6 +34,16 @@ function warningIfRounded(value) {
   return value;
 }
 
+function uuidOf(text) {
+  if (text !== undefined) {
+    if (typeof text !== "string") throw invalid("a UUID needs a string");
+    const isComplete = /^[\da-f]{32}$/i.test(text.replaceAll("-", ""));
+    if (!isComplete) throw refusal("a UUID needs 32 hexadecimal digits"); // mongosh uses a prefix
+  }
+  // In mongosh, only a UUID that came from the server has the methods of its class.
+  return new Binary(new types.UUID(text).buffer, 4);
+}
+
 for (const [name, type] of Object.entries(types)) defineConstructor(name, type);
 defineConstructor("BinData", Binary, (subtype, text) => Binary.createFromBase64(text, subtype));
 defineConstructor("HexData", Binary, (subtype, text) => Binary.createFromHexString(text, subtype));
@@ -42,8 +52,7 @@ defineConstructor("NumberDecimal", Decimal128, (value = "0") => new Decimal128(v
 defineConstructor("NumberInt", Int32, (value = 0) => new Int32(parseInt(value, 10)));
 defineConstructor("Long", Long, (low, ...rest) => new Long(warningIfRounded(low), ...rest));
 defineConstructor("NumberLong", Long, (value = 0) => Long.fromValue(warningIfRounded(value)));
-// In mongosh, only a UUID that came from the server has the methods of its class.
-defineConstructor("UUID", types.UUID, (text) => new Binary(new types.UUID(text).buffer, 4));
+defineConstructor("UUID", types.UUID, uuidOf);
 defineConstructor("Mongo", require("mongo").Mongo, (address, options) => {
   refuseOptions(options);
   return connect(address).getMongo();

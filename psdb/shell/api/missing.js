@@ -23,7 +23,7 @@ Object.assign(exports, {
     writeUint32BE writeUint32LE writeUint8 writeUintBE writeUintLE`,
   Bulk: `toJSON`,
   BulkWriteResult: `getRawResponse getSuccessfullyInsertedIds getUpsertedIdAt getWriteConcernError
-    getWriteErrorAt getWriteErrorCount getWriteErrors hasWriteErrors isOk ok result`,
+    getWriteErrorAt getWriteErrorCount getWriteErrors hasWriteErrors isOk ok`,
   collection: `compactStructuredEncryptionData convertToCapped createSearchIndexes dropSearchIndex
     getIndexSpecs getPlanCache getShardLocation getShardVersion help latencyStats mapReduce reIndex
     updateSearchIndex watch`,

@@ -8,6 +8,7 @@ const { namedError } = require("errors");
 const MISSING = require("missing");
 
 const getters = new WeakSet();
+const prototypes = {};
 let isExpected = () => false;
 
 // End the script, and return an error that unwinds it. `property` is the name that was read, if any.
@@ -58,6 +59,13 @@ function refusingMissing(label, object) {
   return object;
 }
 
+// Like `refusingMissing`, for an object without a class. The refusals are not its own properties,
+// because scripts read all of those, as in `JSON.stringify(e, Object.getOwnPropertyNames(e))`.
+function inheritingRefusals(label, object) {
+  prototypes[label] ??= refusingMissing(label, Object.create(Object.getPrototypeOf(object)));
+  return Object.setPrototypeOf(object, prototypes[label]);
+}
+
 // Return whether a property is internal, or one that generic code looks for on any object.
 const isProbe = (name) => typeof name === "symbol" || /^(_|(then|toBSON|toJSON)$)/.test(name);
 
@@ -74,6 +82,7 @@ function refusingOthers(label, object) {
 
 Object.assign(exports, {
   expecting,
+  inheritingRefusals,
   isProbe,
   isRefused: ({ get }) => getters.has(get),
   refusal,

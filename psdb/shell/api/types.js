@@ -108,6 +108,7 @@ class Long extends BsonValue {
   constructor(low = 0, high = undefined, isUnsigned = false) {
     super();
     if (isUnsigned || high === true) throw unsupported("an unsigned Long");
+    if (low === "") throw namedError("BSONError", "an empty string is not a Long");
     if (typeof low === "string" && !/^[-+]?\d+$/.test(low.trim())) {
       throw unsupported(`the text "${low}" as a Long`);
     }

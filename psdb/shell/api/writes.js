@@ -4,7 +4,7 @@ const { documentOf, optionsOf, refuseOptions } = require("arguments");
 const { Snapshot, entriesOf } = require("encoder");
 const { invalid, namedError } = require("errors");
 const { withJsonLines } = require("output");
-const { refusingMissing, refusingOthers } = require("refusals");
+const { inheritingRefusals, refusingMissing, refusingOthers } = require("refusals");
 const { ObjectId } = require("types");
 
 const hasOperators = (change) =>
@@ -83,7 +83,7 @@ function splitOptions(options) {
   return [optionsOf({ ...own, let: variables }), rest];
 }
 
-const writeResult = (fields, lines) => withJsonLines(refusingMissing("result", fields), lines);
+const writeResult = (fields, lines) => withJsonLines(inheritingRefusals("result", fields), lines);
 
 function resultOf(reply, statements, isOrdered) {
   const failed = new Set(reply.writeErrors.map((error) => error.index));
@@ -103,6 +103,15 @@ function resultOf(reply, statements, isOrdered) {
   };
   const counts = Object.entries(result).filter(([name]) => name.endsWith("Count"));
   return writeResult(result, [Object.fromEntries(counts)]);
+}
+
+// Return the `result` of a bulk write's error. Its own `result` has the driver's older format.
+function partialResult(counts, statements, { acknowledged, ...reply }) {
+  const insertedIds = statements.flatMap(([kind, statement], index) =>
+    kind === "insertOne" ? [{ index, _id: statement.get("_id") }] : [],
+  );
+  const value = { ok: 1, ...reply, insertedIds };
+  return Object.defineProperty(inheritingRefusals("BulkWriteResult", counts), "result", { value });
 }
 
 // Send parsed operations, and return the result of `bulkWrite`.
@@ -126,14 +135,14 @@ function send(collection, statements, options, { isSingle = false } = {}) {
       err: { value: { index, code, errmsg, errInfo, op } },
       toJSON: { value: () => ({ code, index, errmsg, op }) },
     });
-    refusingMissing("WriteError", one);
+    inheritingRefusals("WriteError", one);
   }
   const { acknowledged, ...counts } = result;
   throw namedError("MongoBulkWriteError", error.errmsg, {
     ...error,
     ...counts,
     errorResponse: { message: error.errmsg, code: error.code, writeErrors },
-    result: refusingMissing("BulkWriteResult", counts),
+    result: partialResult(counts, statements, reply),
     writeErrors,
   });
 }

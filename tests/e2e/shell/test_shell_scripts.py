@@ -41,6 +41,9 @@ COPIES = (
     Promise.any([o.add('c'), o.add('archive')]) }""",
     "(async () => { copy(); sleep(1); db.c.deleteMany({}) })()",
     "const added = add('c')\nadded.catch(() => add('archive'))",
+    "{ const tried = add('c'); fs.existsSync('a'); tried.catch(() => add('archive')) }",
+    """Promise.allSettled(['c', 'archive'].map(c => new Promise((resolve, reject) => {
+    try { resolve(db[c].insertOne({_id: 1})) } catch (error) { reject(error) } })))""",
 )
 
 
@@ -131,6 +134,9 @@ ERRORS = {
     "{ class A { static async #go() { await 1; null.x } static { A.#go() } } }": "TypeError",
     "(function () { async function go() { null.x } go() })()": "TypeError",
     "{ Promise.all([new Promise((_, no) => no(Error(7)))]) }": "Error: 7",
+    "{ (async function* () { null.x })().next() }": "TypeError",
+    "{ Promise.resolve(Promise.reject(Error(7))) }": "Error: 7",
+    "db.c.insertOne({_id: UUID(null)})": "needs a string",
     "{ Promise.reject(7); quit() }": "Uncaught 7",
     "try { queueMicrotask(() => null.x); sleep(1) } catch {}": "TypeError",
     "(async () => { main(); sleep(1); db.c.drop() })(); async function main() { null.x }": "Type",
@@ -158,7 +164,10 @@ def test_a_script_cannot_catch_a_refusal(piped):
         "db.c.watch()", "db.c.aggregate([{$changeStream: {}}]).next()", "Long(1).negate()",
         "db.c.insertOne({at: new Date(NaN)})", "structuredClone(ObjectId())", "NumberLong('1.5')",
         "typeof Intl; Intl", "const f = () => Intl; typeof f().x", "BinData(0, '_-')",
-        "(async () => path)().catch(() => {})",
+        "(async () => path)().catch(() => {})", "UUID('0e3f')", "db.d.insertMany([{}, null])",
+        "db.d.updateOne({}, {$set: {a: 1}}, true)", "db.c.renameCollection('d', {dropTarget: 1})",
+        "db.c.aggregate([{$out: 'd'}], {allowDiskUsage: true})", "db.c.findOne({}, {}, {lean: 1})",
+        "db.c.createIndex({a: 1}, {safe: true})",
     ):  # fmt: skip
         with pytest.raises(ScriptError, match="line 1: UnsupportedError"):
             piped.run(f"try {{ {code} }} catch {{}} finally {{ db.c.drop() }}")
@@ -178,6 +187,16 @@ VALUES = {
     "(0 ? async a => a ? 1 : 2 : async a => async b => typeof b)().then(f => f(1))": "number",
     "{ var f = async a => a\n+ 1\nvar g = async () => {}\n[f] = [f] }; f(1)": 2,
     "(async () => typeof (await 1))()": "number",
+    "[async a => 1, async (a, {b = 1}, c = 1, d) => 1].map(f => f.length)": [1, 2],
+    "[async function (a, ...b) {}.length, String(async (a, b,) => 1)]": [1, "async (a, b,) => 1"],
+    "(async function f(n) { return n && 1 + await f(n - 1) })(1000)": 1000,
+    "Promise.race([Promise.resolve('done'), 'pending'])": "done",
+    """(async () => { try { for await (const n of (async function* () { throw 7 })()); }
+    catch (e) { return e } })()""": 7,
+    "try { db.runCommand({find: 'c', lean: 1}) } catch (e) { e.code }": 40415,
+    "try { db.c.aggregate([{$merge: {into: 'd', x: 1}}]) } catch (e) { e.code }": 40415,
+    "try { NumberLong('') } catch (e) { e.name }": "BSONError",
+    "BinData(0, 'aGk=').buffer.toString('utf8', -1)": "hi",
 }
 
 
@@ -185,6 +204,17 @@ def test_values(piped, capsys):
     for code, expected in VALUES.items():
         piped.run(code, as_file=True)
         assert json.loads(capsys.readouterr().out) == expected, code
+
+
+def test_all_own_properties_of_errors_and_results_can_be_logged(piped, capsys):
+    piped.run("const log = e => print(JSON.stringify(e, Object.getOwnPropertyNames(e)))")
+    for write, field, value in (
+        ("insertOne({_id: 1})", "code", 11000),
+        ("insertMany([{_id: 1}])", "code", 11000),
+        ("deleteOne({_id: 1})", "deletedCount", 1),
+    ):
+        piped.run(f"try {{ log(db.c.{write}) }} catch (e) {{ log(e) }}")
+        assert json.loads(capsys.readouterr().out)[field] == value
 
 
 def test_messages_do_not_mix_with_json(piped, capsys):
