@@ -85,6 +85,7 @@ nav:
       - internals/replication.md
       - internals/transactions.md
       - internals/change-streams.md
+      - internals/clocks.md
       - internals/sharding.md
       - internals/simulation.md
       - internals/reliability.md

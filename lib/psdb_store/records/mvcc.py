@@ -294,7 +294,8 @@ class MvccStore:
         """Return whether a version is retained for the views that may be opened at a past time."""
         return (
             age_ms < self.history_ms
-            and (age_ms < self.held_ms or kept_bytes <= self.history_bytes)
+            # After a clock is set back, a negative age must not suspend the size limit.
+            and (abs(age_ms) < self.held_ms or kept_bytes <= self.history_bytes)
             and kept_bytes <= self.pinned_bytes
         )
 

@@ -33,9 +33,11 @@ class Reaper:
 
     async def reap(self) -> None:
         """Run one pass. A session's record is removed after 30 minutes without a write."""
-        self._storage.engine.versions.collect(self._clock.now_ms())
+        # The primary's clock has dated the history, so a secondary measures it by the log alone.
+        now_ms = self._clock.now_ms() if self._admission.may_start() else 0
+        self._storage.engine.versions.collect(now_ms)
         self._history.tidy()
-        self._storage.engine.catalog.history.prune(self._clock.now_ms())
+        self._storage.engine.catalog.history.prune(now_ms)
         for collection in self._storage.engine.catalog.all():
             if collection.column_cache is not None and collection.column_cache.has_expired():
                 collection.column_cache = None

@@ -138,7 +138,10 @@ class RangeDeleter:
         tasks = migrations.sharding.records.all(names.DELETIONS) if may_delete else []
         now, seen = migrations.world.clock.monotonic(), self._first_seen
         keys = [bytes(task["_id"]) for task in tasks]
-        self._first_seen = {key: seen.get(key, now) for key in keys}
+        self._first_seen = {
+            key: seen.get(key, now - self._earlier_age(task))
+            for key, task in zip(keys, tasks, strict=True)
+        }
         self._readers.keep_only(self._first_seen)
         migrations.orphan_sizes = {
             key: migrations.orphan_sizes.get(key)
@@ -167,18 +170,20 @@ class RangeDeleter:
         return is_waiting
 
     def _is_delayed(self, task: Document) -> bool:
-        """Return whether a range is within its delay. The wall clock covers restarts."""
+        """Return whether a range is within its delay."""
         if task["whenToClean"] == "now":
             return False
         collection = self._collection_of(task)
         if collection is not None and stranded.suspect_indexes(collection, task):
             return False  # only those indexes identify stranded documents, and they may be dropped
-        clock = self._migrations.world.clock
-        age = max(
-            clock.monotonic() - self._first_seen[bytes(task["_id"])],
-            clock.now_ms() / 1000 - task["timestamp"].time - 1,  # which is rounded down
-        )
+        age = self._migrations.world.clock.monotonic() - self._first_seen[bytes(task["_id"])]
         return bool(age < self._parameters["orphanCleanupDelaySecs"])
+
+    def _earlier_age(self, task: Document) -> float:
+        """Estimate a newly found task's age, so that a restart does not extend its delay."""
+        created: int = task["timestamp"].time + 1  # which is rounded down
+        age = self._migrations.world.clock.now_ms() / 1000 - created
+        return 0.0 if task.get("pending") else max(0.0, age)
 
     def _collection_of(self, task: Document) -> Collection | None:
         return self._migrations.storage.engine.catalog.by_uuid.get(bytes(task["collectionUuid"]))

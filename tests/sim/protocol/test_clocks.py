@@ -124,3 +124,40 @@ async def test_a_restore_to_a_date_does_not_replay_a_slow_shard_s_later_write(cl
     ):
         dates.cluster_time(date_ms, logs, start, 1 << 63)
     assert inserted < deleted < dates.cluster_time(date_ms + 60_000, logs, start, 1 << 63)
+
+
+@scripted
+async def test_a_jump_does_not_end_the_delay_of_a_range_deletion(cluster):
+    await on_two_shards(cluster, numbered([101]))
+    await asyncio.sleep(1)
+    cluster.primary(A).machine.clock.skew_ms = 8 * HOUR_MS
+    await asyncio.sleep(30)
+    assert cluster.part(A).count == 1
+
+
+@scripted(members=2)
+async def test_a_secondary_with_a_fast_clock_keeps_its_history(cluster):
+    await cluster.data(insert="c", documents=numbered([1]))
+    secondary = next(node for node in cluster.groups[A] if not node.member.is_primary)
+    secondary.machine.clock.skew_ms = 8 * HOUR_MS
+    concern = {"level": "snapshot"}
+    find = {"find": "c", "readConcern": concern, "$readPreference": {"mode": "secondary"}}
+    concern["atClusterTime"] = (await cluster.data(**find))["cursor"]["atClusterTime"]
+    await cluster.data(delete="c", deletes=[{"q": {}, "limit": 0}])
+    await asyncio.sleep(70)
+    assert (await cluster.data(**find))["cursor"]["firstBatch"] == numbered([1])
+
+
+@scripted
+async def test_the_history_keeps_to_its_size_after_a_clock_is_set_back(cluster):
+    await cluster.data(insert="c", documents=numbered([1]))
+    await cluster.data(find="c", readConcern={"level": "snapshot"})
+    shard = cluster.primary(A)
+    versions = shard.member.engine.versions
+    versions.history_bytes, shard.machine.clock.skew_ms = 50_000, 8 * HOUR_MS
+    for n in range(20):
+        await cluster.data(update="c", updates=[{"q": {}, "u": {"n": n, "text": "x" * 10_000}}])
+    assert versions.kept_bytes > 50_000
+    shard.machine.clock.skew_ms = 0
+    await cluster.data(insert="c", documents=numbered([2]))
+    assert versions.kept_bytes <= 50_000
