@@ -15,7 +15,7 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-release test-image test-windows coverage replay explore soak compat \
+.PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-release test-image test-windows coverage replay explore explore-operating soak compat \
   parity jstests tools lint format docs bench bench-scale dist lock platforms clean
 
 help:
@@ -33,6 +33,7 @@ help:
 	@echo "make coverage     run make test and report branch coverage, including servers"
 	@echo "make replay       rerun a simulation, e.g. ARGS=\"sharded --seed 25 --log\""
 	@echo "make explore      run every request against every change of placement, in the simulator"
+	@echo "make explore-operating  the same for changes of shards, restarts and wrong clocks"
 	@echo "make soak         run the randomized tests for hours"
 	@echo "make compat       run PyMongo's own test suite against PSDB"
 	@echo "make parity       send generated work to PSDB and MongoDB, and show the differences"
@@ -134,6 +135,10 @@ replay: install
 
 explore: install
 	@PYTHONPATH=tests $(BIN)/python -m sim.explorer $(ARGS)
+
+explore-operating: install
+	@PYTHONPATH=tests $(BIN)/python -m sim.explorer.operating $(ARGS)
+
 
 tools:
 	@bash tests/tools.sh

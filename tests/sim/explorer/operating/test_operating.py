@@ -1,0 +1,19 @@
+"""A rotating slice of the cases about procedures and clocks passes."""
+
+from __future__ import annotations
+
+import pytest
+
+from sim.explorer.cases import Share
+from sim.explorer.operating.exploration import Explorer, report
+
+pytestmark = [pytest.mark.workload, pytest.mark.timeout(600)]
+
+
+@pytest.mark.parametrize(("suite", "slices"), [("procedures", 4), ("clocks", 7), ("restarts", 127)])
+def test_a_slice(pytestconfig, suite, slices):
+    with Explorer() as explorer:
+        cases = list(explorer.cases(suite, Share(pytestconfig.option.long_slice or 0, slices)))
+        reports = [report(case, found) for case in cases if (found := explorer.findings(case))]
+    assert cases
+    assert not reports, "\n".join(reports)
