@@ -139,7 +139,6 @@ explore: install
 explore-operating: install
 	@PYTHONPATH=tests $(BIN)/python -m sim.explorer.operating $(ARGS)
 
-
 tools:
 	@bash tests/tools.sh
 
