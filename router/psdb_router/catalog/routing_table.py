@@ -328,12 +328,12 @@ class RoutingTable:
         if old is not None:
             command |= {"timestamp": old.row["timestamp"], "since": old.version}
         reply = await self._fetch_routing(command)
+        self._note_database(db, reply["database"])
         row = reply["collection"]
         if len(self._known) > _KNOWN_MAX:
             self._known.clear()
         if row is None:
             self._last_maps.pop(ns, None)
-            self._note_database(db, reply["database"])
             if reply["database"] is not None:
                 await self._cache_primary(reply["database"])
             target = await self.primary_target(db, create=create)
