@@ -311,7 +311,7 @@ class MigrationSource(SectionHolder):
         try:
             await self._send_one(**fields)
         except MongoError as error:
-            if error.code != Code.DUPLICATE_KEY or error.extra.get("keyPattern") == {"_id": 1}:
+            if error.code != Code.DUPLICATE_KEY:
                 raise
             self._duplicate = error.copy()
             for record in paced(records, 5):

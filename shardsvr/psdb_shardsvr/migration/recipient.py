@@ -263,6 +263,8 @@ def _put_all(
             document = bson_codec.decode(raw)
             record = collection.by_id(collection.id_key(with_single_id(document)["_id"]))
             if record is not None and own is not None and own.owns(record.document()):
+                if collection.intents is not None:  # a shard key update may be moving it away
+                    collection.intents.check_decided([record.rid])
                 raise MongoError(
                     Code.DUPLICATE_KEY,
                     f"a document with the same _id is on both shards of {collection.ns}",

@@ -57,6 +57,15 @@ def stream_of_removed_shard(case, step, failure):
     return failure.code == Code.CHANGE_STREAM_HISTORY_LOST and _runs(case, "removeShard")
 
 
+def id_of_orphan(case, step, failure):
+    """A shard key update cannot move a document to a shard that has its orphan."""
+    return (
+        failure.code == Code.DUPLICATE_KEY
+        and "either an orphan for this document" in failure.message
+        and _runs(case, "moveChunk", "removeShard")
+    )
+
+
 def partial_view(case, step):
     """Without a snapshot, a step on several documents can see a change in only some of them."""
     return not step.is_atomic and not CONTEXTS[case.context].has_snapshot
@@ -79,12 +88,14 @@ ERRORS = (
     conflicting_definitions,
     merge_without_database,
     stream_of_removed_shard,
+    id_of_orphan,
 )
 MIXTURES = partial_view, read_during_commit
 
 
 def permits_error(case, step, failure):
-    return case.moment in HELD and any(row(case, step, failure) for row in ERRORS)
+    rows = ERRORS if case.moment in HELD else (id_of_orphan,)  # an orphan outlasts its migration
+    return any(row(case, step, failure) for row in rows)
 
 
 def permits_mixture(case, step):

@@ -193,6 +193,15 @@ def test_read_during_commit(mongo):
     assert commit.result() is None
 
 
+def test_id_of_orphan(mongo):
+    mongo.load(MAIN)
+    with mongo.fail_point(A, "suspendRangeDeletion"):
+        assert mongo.change("exchange-chunks") is None
+        failure = mongo.request("update-shard-key", "transaction")
+    assert failure.code == Code.DUPLICATE_KEY
+    assert "either an orphan for this document" in failure.message
+
+
 def test_merge_without_database(mongo):
     mongo.client.drop_database(DB)
     assert mongo.request("merge").code == Code.NAMESPACE_NOT_FOUND

@@ -113,3 +113,16 @@ def test_each_kind_of_request_during_a_migration(explorer):
 def test_a_slice(explorer, pytestconfig, suite):
     seed, number = divmod(pytestconfig.option.long_slice or 0, SLICES)
     check(explorer.explore(SUITES[suite](seed), Share(number, SLICES)))
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize(
+    "name",
+    [
+        "createSearchIndexes/plain/removeShard/main/main",
+        "setIndexCommitQuorum/plain/removeShard/main/main",
+        "update-shard-key/transaction/exchange-chunks/main/main/stale/none/request-held/commands",
+    ],
+)
+def test_a_case_that_the_slices_rarely_reach(explorer, name):
+    check(explorer.explore([parse_case(name)]))
