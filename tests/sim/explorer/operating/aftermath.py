@@ -40,11 +40,6 @@ class Aftermath(NamedTuple):
         numbers = [n for n, each in enumerate(messages) if each.command not in _READS]
         return [Aftermath(self.procedure, name, str(n)) for n in numbers for name in names]
 
-        names = sorted({set_of(each.callee) for each in messages} & site.sets.keys())
-        return [
-            Aftermath(self.procedure, name, str(each.number)) for each in messages for name in names
-        ]
-
     async def run(self, site, application):
         procedure, checking = PROCEDURES[self.procedure], application.checking
         reader, cursor = await _begin(site, application)
@@ -67,10 +62,13 @@ class Aftermath(NamedTuple):
             await application.check_data(site.driver("inspector", STALE, "plain"))
         async with checking("the settings"):
             await _check_settings(site)
+        if procedure.removes_shard:
+            await application.check_stream(may_lose_history=True)
+            await application.watch()
         async with checking("the moved chunks"):
             await application.write()
             await _move_chunks_everywhere(site, application)
-        await application.check_stream(may_lose_history=procedure.removes_shard)
+        await application.check_stream()
         async with checking("the moved database"):
             await _move_database_everywhere(site, application)
         async with checking("the metadata"):

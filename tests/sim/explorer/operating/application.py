@@ -47,7 +47,10 @@ class Application:
         for name in (MAIN, OTHER):
             rows = (await self.driver.call(Step({"find": name})))["rows"]
             self.expected[name] = {row["_id"]: row for row in rows}
-        pipeline = [{"$changeStream": {}}]
+        await self.watch()
+
+    async def watch(self):
+        self._events, pipeline = [], [{"$changeStream": {}}]
         await self._watcher.watch(Step({"aggregate": MAIN, "pipeline": pipeline, "cursor": {}}))
 
     async def write(self):
@@ -57,8 +60,7 @@ class Application:
             replies.append(await self.driver.call(insert(name, [key])))
             documents[key] = document(key)
             del documents[old := min(documents)]
-            delete = {"delete": name, "deletes": [{"q": {"_id": old}, "limit": 1}]}
-            replies.append(await self.driver.call(Step(delete)))
+            replies.append(await self.driver.call(_delete(name, old)))
             if name == MAIN:
                 self._events += [(key, "insert", 1), (old, "delete", None)]
         return replies[0]["operationTime"], replies[-1]["operationTime"]
@@ -88,7 +90,7 @@ class Application:
         permitted = [Code.CHANGE_STREAM_HISTORY_LOST] * may_lose_history
         async with self.checking("the change stream", *permitted):
             await self.driver.call(insert(MAIN, [LAST_EVENT]))
-            self.expected[MAIN][LAST_EVENT] = document(LAST_EVENT)
+            await self.driver.call(_delete(MAIN, LAST_EVENT))
             found = [
                 (
                     event.get("documentKey", {}).get("_id", -1),
@@ -97,7 +99,12 @@ class Application:
                 )
                 for event in (await self._watcher.read_events(None))["rows"]
             ]
-            assert _by_document(found[:-1]) == _by_document(self._events), found
+            found = [event for event in found if event[0] != LAST_EVENT]
+            assert _by_document(found) == _by_document(self._events), found
+
+
+def _delete(name, key):
+    return Step({"delete": name, "deletes": [{"q": {"_id": key}, "limit": 1}]})
 
 
 def check_rows(name, rows, documents):

@@ -68,7 +68,7 @@ class WrongClock(NamedTuple):
             async with checking("the cluster time"):
                 assert self.role in site.sets or after.time <= true_ms() / 1000
         async with checking("a restore"):
-            await _check_restores(site, ends, start, marks)
+            await _check_restores(site, ends, start, marks, may_refuse=self.role in site.sets)
         await application.check_stream()
         async with checking("the size of the log"):
             await _check_log_sizes(site)
@@ -106,15 +106,15 @@ def _set_log_options(site, **options):
             journal._segment_bytes = journal.options.segment_limit_bytes
 
 
-async def _check_restores(site, ends, start, marks):
-    """A restore to a true date must cut the logs between the writes around it, or refuse."""
+async def _check_restores(site, ends, start, marks, *, may_refuse):
+    """A restore to a true date must cut the logs between the writes around it."""
     logs = []
     for engine, end in zip(_engines(site), ends, strict=True):
         logs.append(lines := [])
         while end + len(lines) < engine.log_end:
             lines += await engine.log_reader.read_lines(end + len(lines), 1000)
     for before, date_ms, after in marks:
-        with suppress(DirectoryError):
+        with suppress(*[DirectoryError] * may_refuse):
             cut = dates.cluster_time(date_ms, logs, timestamp_to_int(start), 1 << 63)
             assert timestamp_to_int(before) < cut, "it omits an earlier write"
             assert cut <= timestamp_to_int(after), "it replays a later write"
