@@ -90,7 +90,7 @@ def _departure_step(admissions: Admissions) -> Admission:
     return DeclaredAdmission(
         "departure",
         admissions.departure,
-        lambda command: command.writes_locally or command.uses_others,
+        lambda command: command.writes_locally or command.kind is Kind.READ,
         no_op=no_op,
     )
 

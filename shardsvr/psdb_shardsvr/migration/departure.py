@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.scheduling.pausing import yield_point
-from psdb_server.auth.targets import written_namespaces
+from psdb_server.auth.targets import targets_of, written_namespaces
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.core.shard_identity import LEAVING, SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_shardsvr.migration import stranded
@@ -44,8 +44,13 @@ async def finish(migrations: Migrations, *, awaits_readers: bool = True) -> None
 
 
 async def before_write(migrations: Migrations, request: Request) -> None:
-    """Complete the departure before a client stores anything in the set."""
-    if any(db not in INTERNAL_DATABASES for db, _ in written_namespaces(request)):
+    """Complete the departure before a client stores anything in the set.
+
+    Any statement of a transaction counts, because a later drop would wait for that transaction.
+    """
+    in_transaction = request.generic.autocommit is not None
+    used = targets_of(request) if in_transaction else written_namespaces(request)
+    if any(each[0] not in INTERNAL_DATABASES for each in used):
         async with migrations.storage.fsync_lock.passage(request.op):
             await finish(migrations, awaits_readers=False)
 

@@ -183,6 +183,7 @@ async def test_a_removed_shard_keeps_what_is_written_to_it(cluster, write):
         await direct.command(DB, {"aggregate": 1, "pipeline": pipeline, "cursor": {}})
     else:
         transaction = Transaction(cluster, client=direct)
+        assert (await transaction.run(find="c"))["cursor"]["firstBatch"] == []
         await transaction.run(insert="c", documents=documents)
         assert (await transaction.commit())["ok"]
     assert cluster.primary(B).member.identity.shard_name is None
