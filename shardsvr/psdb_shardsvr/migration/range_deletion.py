@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_server.arguments.namespaces import without_buckets
 from psdb_server.declarations.table import names_where
 from psdb_server.dispatch.operations import Operations
 from psdb_server.parameters import Parameters
@@ -74,7 +75,9 @@ class Readers:
             if any(opid in self._operations.running for opid in operations):
                 return True
             found = self._cursors.open.values()
-            cursors = [c.id for c in found if c.ns == task["nss"] and not c.outlives]
+            cursors = [
+                c.id for c in found if without_buckets(c.ns) == task["nss"] and not c.outlives
+            ]
             self._noted[identifier] = (cursors, [])
         return any(cursor_id in self._cursors.open for cursor_id in cursors)
 

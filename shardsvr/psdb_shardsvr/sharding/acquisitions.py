@@ -25,6 +25,7 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import UNSHARDED, RoutingMetadata, ShardVersion
+from psdb_server.arguments.namespaces import without_buckets
 from psdb_server.auth.grants import Access
 from psdb_server.auth.targets import placed_as, targets_of, written_namespaces
 from psdb_server.declarations.model import Kind
@@ -81,7 +82,7 @@ class Acquisition:
             if routed.shard is not None and routed.shard.is_sharded:
                 # The request's own collection has a shard filter, which knows its ranges. Another
                 # is joined for a router's `$group`, and has been read before the first batch.
-                if ns == op.ns or op.has_effect:
+                if ns == without_buckets(op.ns) or op.has_effect:
                     continue
             if (own := state.ownership(ns)) is not None:
                 is_deleting = state.records.changed_at(names.DELETED, ns) > self._at

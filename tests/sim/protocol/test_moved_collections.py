@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 from bson.datetime_ms import DatetimeMS
 
 from sim.operations.scripted import DB, NS, B, scripted
-from sim.protocol.steps import client_of, drained, numbered
+from sim.protocol.steps import client_of, drained, is_waiting, numbered
 
 
 @scripted
@@ -45,3 +47,17 @@ async def test_a_dump_of_buckets_has_each_measurement_once(cluster, is_sharded):
     assert len({bucket["_id"] for bucket in buckets}) == 6
     assert (await cluster.data(count=name))["n"] == 1 + is_sharded
     assert (await cluster.reply(DB, find=name, filter={"meta": 1}))["code"] == 115
+
+
+@pytest.mark.workload
+@scripted
+async def test_a_range_deletion_waits_for_a_dump_of_buckets(cluster):
+    options, name = {"timeField": "t", "metaField": "k"}, "system.buckets.t"
+    await cluster.admin(shardCollection="d.t", key={"k": 1}, timeseries=options)
+    await cluster.data(insert="t", documents=[{"t": DatetimeMS(0), "k": k} for k in range(2500)])
+    opened = await cluster.data(find=name, batchSize=2)
+    move = {"moveChunk": f"d.{name}", "find": {"meta": 0}, "to": B, "_waitForDelete": True}
+    task = asyncio.ensure_future(client_of(cluster).command("admin", move))
+    assert await is_waiting(task)
+    assert len(await drained(cluster.inner, opened)) == 2500
+    await task

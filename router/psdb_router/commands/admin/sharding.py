@@ -13,7 +13,7 @@ from psdb_router.catalog.joining_settings import align_settings
 from psdb_router.catalog.write_block import check_writable, check_write_block
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_server.arguments.namespaces import BUCKETS, split_namespace
+from psdb_server.arguments.namespaces import BUCKETS, split_namespace, without_buckets
 from psdb_server.arguments.numbers import shortest
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.peers.messages import without_times
@@ -46,7 +46,7 @@ async def on_config(request: Request[Router]) -> Document:
 async def _without_buckets(router: Router, command: Document) -> Document:
     """Translate a chunk command on `system.buckets` into one on the time-series collection."""
     verb = next(iter(command))
-    ns = command[verb].replace(f".{BUCKETS}", ".", 1)
+    ns = without_buckets(command[verb])
     placement = await router.routing.find_latest(*split_namespace(ns))
     if not isinstance(placement, ChunkMap) or "timeseriesFields" not in placement.row:
         return command
@@ -158,7 +158,7 @@ async def _recover_stranded(request: Request[Router]) -> Document:
 async def _reshard(request: Request[Router]) -> Document:
     router, restriction = request.node, Restriction.RESHARDED_TIME_SERIES
     if restriction.applies(version := router.parameters.version):
-        ns = str(request.target).replace(f".{BUCKETS}", ".", 1)
+        ns = without_buckets(str(request.target))
         placement = await router.routing.find_latest(*split_namespace(ns))
         if isinstance(placement, ChunkMap) and "timeseriesFields" in placement.row:
             raise restriction.error(Code.NOT_IMPLEMENTED, version)
