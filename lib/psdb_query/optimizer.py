@@ -33,7 +33,7 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import cannot_fail
-from psdb_query.context import CompileContext
+from psdb_query.context import SCRIPT, CompileContext
 from psdb_query.expressions.core import compile_expression
 from psdb_query.filters import tree
 from psdb_query.filters.conditions import can_fail, normal_form, required_conditions
@@ -359,10 +359,12 @@ def _copies(stages: list[Stage], end: int, context: StageContext) -> Iterator[di
     for conjunct in paced(_compiled_conjuncts(stage, context), 50):
         if conjunct.dependencies.metadata or not (stage.is_redundant or can_fail(conjunct.tree)):
             continue
-        start = 0
+        latest = 0
         for operand in _operands(conjunct, context):
+            # A slow operand of `$and` stays behind the earlier ones, which may spare it long work.
+            start = latest if SCRIPT in operand.dependencies.names else 0
             yield (forms := _earlier_forms(stages, range(start, end), operand, context))
-            start = min(forms)  # an operand of `$and` may spare the later ones long work
+            latest = max(latest, min(forms))
 
 
 def _earlier_forms(

@@ -52,6 +52,12 @@ def test_a_condition_that_can_fail_protects_an_earlier_stage(db, stages):
         assert [row["avg"] for row in found] == [45]
 
 
+def test_a_later_operand_protects_the_stage_that_an_earlier_one_reads(db):
+    db.c.insert_many([{"total": 90, "items": [1, 2]}, {"total": 0}])
+    match = {"$expr": {"$and": [{"$abs": "$avg"}, {"$isArray": "$items"}]}}
+    assert [row["avg"] for row in db.c.aggregate([AVERAGE, {"$match": match}])] == [45]
+
+
 def test_a_failing_copy_of_an_operand_does_not_disable_a_whole_guard(db):
     db.c.insert_many([{"total": 90, "items": [1, 2]}, {"total": 0}])
     mixed = {"$expr": {"$and": [{"$size": "$items"}, "$avg"]}}
