@@ -29,6 +29,12 @@ def killed_query(case, step, failure):
     )
 
 
+def lost_snapshot(case, step, failure):
+    """A snapshot's cursor is killed likewise. MongoDB reports CursorNotFound (43)."""
+    is_lost = failure.code == Code.SNAPSHOT_UNAVAILABLE and failure.command == "getMore"
+    return is_lost and case.context == "snapshot" and _runs(case, *ENDS_QUERIES)
+
+
 def interrupted_command(case, step, failure):
     """A fault fails a command that drivers do not retry. It may have been applied in part."""
     if not FAULTS[case.fault].interrupts or isinstance(step, Transaction) or step.name == "getMore":
@@ -84,6 +90,7 @@ def _runs(case, *names):
 
 ERRORS = (
     killed_query,
+    lost_snapshot,
     interrupted_command,
     conflicting_definitions,
     merge_without_database,

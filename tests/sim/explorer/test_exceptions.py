@@ -10,12 +10,13 @@ from contextlib import contextmanager
 import pytest
 from pymongo import MongoClient, ReadPreference
 from pymongo.errors import OperationFailure
+from pymongo.read_concern import ReadConcern
 
 from psdb_base.errors import Code
 from sim.client import SimClient
 from sim.explorer.changes import CHANGES, SHARDED
 from sim.explorer.contexts import CONTEXTS
-from sim.explorer.dataset import HIGH, KEYS, LOW, MAIN, SECOND_DB, A, B, C, initial_steps
+from sim.explorer.dataset import HIGH, KEYS, LOW, MAIN, OTHER, SECOND_DB, A, B, C, initial_steps
 from sim.explorer.driver import RETRYABLE_CODES, Driver
 from sim.explorer.requests import REQUESTS
 from sim.explorer.steps import DB, Failure, placement
@@ -200,6 +201,14 @@ def test_id_of_orphan(mongo):
         failure = mongo.request("update-shard-key", "transaction")
     assert failure.code == Code.DUPLICATE_KEY
     assert "either an orphan for this document" in failure.message
+
+
+def test_lost_snapshot(mongo):
+    mongo.load("both")
+    find = mongo.db[MAIN].with_options(read_concern=ReadConcern("snapshot")).aggregate
+    cursor = find([{"$unionWith": OTHER}], batchSize=2)
+    assert mongo.change("unshard", OTHER) is None
+    assert code_of_reading(cursor) == Code.CURSOR_NOT_FOUND
 
 
 def test_merge_without_database(mongo):
