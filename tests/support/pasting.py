@@ -9,7 +9,11 @@ import bson
 from psdb.shell.engine import Engine
 from psdb.shell.script import ScriptError, translate
 
-_FIXED = {"current_database": {"connection": 0, "name": "test"}, "environment": {}}
+_FIXED = {
+    "current_database": {"connection": 0, "name": "test"},
+    "environment": {},
+    "command_line": [],
+}
 _replies, _unanswered = [], []
 
 
