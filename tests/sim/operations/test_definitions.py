@@ -107,6 +107,7 @@ async def test_a_change_reaches_a_shard_that_was_down(cluster):
     await cluster.data(createIndexes="c", indexes=[TTL])
     await cluster.move(15, B)
     there = cluster.primary(B)
+    await cluster.direct(there).command("admin", {"fsync": 1})  # the next write is the command's
     there.fail_disk_at(1, 5)
     assert (await cluster.reply(DB, dropIndexes="c", index="t_1"))["ok"] == 0
     assert "t_1" not in cluster.indexes(A)
