@@ -23,7 +23,7 @@ class Terminal:
     def type(self, keys, until="pasted> "):
         os.write(self._descriptor, keys.encode())
         shown = ""
-        while until not in shown:
+        while until not in shown.replace("\x1b[?2004h", ""):  # it starts bracketed paste
             assert select.select([self._descriptor], [], [], 60)[0], shown
             shown += os.read(self._descriptor, 4096).decode()
         return shown
