@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import importlib
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import cache
 
 from sim.explorer.cases import SERIES, WHOLE
@@ -85,6 +85,7 @@ def _preload():
     """Import what servers import on first use, which each forked case would otherwise repeat."""
     for name in modules():
         if name.startswith(SERVER_PACKAGES) and not name.endswith("__main__"):
-            importlib.import_module(name)
+            with suppress(ModuleNotFoundError):  # an optional package, such as ICU
+                importlib.import_module(name)
     for name in THRESHOLDS:
         holders(name)

@@ -50,7 +50,7 @@ FAULTS: tuple[Fault, ...] = (
         "history is dropped while transactions need it",
         "unit.store.test_mvcc:test_versions_that_transactions_may_need_are_retained",
         "psdb_store.records.mvcc",
-        "age_ms < self.held_ms or ",
+        "abs(age_ms) < self.held_ms or ",
     ),
     _left_out(
         "the record ids of prepared transactions are reused",
