@@ -69,7 +69,7 @@ function inheritingRefusals(label, object) {
 // Return whether a property is internal, or one that generic code looks for on any object.
 const isProbe = (name) => typeof name === "symbol" || /^(_|(then|toBSON|toJSON)$)/.test(name);
 
-// Refuse every property that an object lacks. That does not suit values, which scripts tell apart
+// Refuse every property that an object lacks. That does not suit values, which scripts identify
 // by reading properties that they may lack.
 function refusingOthers(label, object) {
   const get = (target, name, receiver) => {

@@ -3,7 +3,7 @@
 Its sharded collections contain only orphans, but a cursor that predates their migration may still
 return those. The removal does not wait for an idle cursor. The shard instead marks its identity as
 `leaving`, and drops the collections, the metadata and the identity after its last reader.
-It does so at once if the set gets a new use, whose documents could not be told from the orphans.
+Reuse of the set completes the departure at once, because new documents would mix with the orphans.
 """
 
 from __future__ import annotations

@@ -171,7 +171,7 @@ class Driver:
                 result = await self._run(step)
                 results |= {f"{number}: {name}": value for name, value in result.items()}
             except Failed as error:
-                # After a network error the statement may have succeeded, so nobody can continue.
+                # A network error leaves the outcome unknown, so the client must abort.
                 if not transaction.ignores_errors or error.failure.code == NETWORK_ERROR:
                     with contextlib.suppress(Failed):
                         await self._end("abortTransaction")

@@ -14,7 +14,7 @@ from sim.explorer.operating.procedures import BROUGHT_DB, PROCEDURES
 from sim.explorer.operating.site import SETTING
 from sim.explorer.steps import DB, Step, placement
 
-NOBODY = "nobody"
+NO_RESTART = "none"
 RECOVERY_SECONDS = 5
 
 
@@ -22,13 +22,13 @@ class Aftermath(NamedTuple):
     """A procedure, during which one replica set restarts at the message with a given number."""
 
     procedure: str
-    restarted: str = NOBODY
+    restarted: str = NO_RESTART
     message: str = "0"
 
     @property
     def site(self):
         """Secondaries are costly, and a set of one member has a restart instead of a failover."""
-        return 2 if self.restarted == NOBODY else 1, PROCEDURES[self.procedure].has_one_shard
+        return 2 if self.restarted == NO_RESTART else 1, PROCEDURES[self.procedure].has_one_shard
 
     async def interruptions(self, site, application):
         """Return a case for each message of the procedure, and each set that takes part in it."""
@@ -47,7 +47,7 @@ class Aftermath(NamedTuple):
             await self._interrupt(site, procedure)
         if not procedure.keeps_data:
             await application.start()
-        if procedure.keeps_cursors and self.restarted == NOBODY:
+        if procedure.keeps_cursors and self.restarted == NO_RESTART:
             async with checking("an open cursor"):
                 rows = await _rest(reader, cursor)
                 check_rows(MAIN, rows, application.expected[MAIN])
@@ -77,7 +77,7 @@ class Aftermath(NamedTuple):
             assert not rows, rows
 
     async def _interrupt(self, site, procedure):
-        held = site.fabric.hold_at(None if self.restarted == NOBODY else int(self.message))
+        held = site.fabric.hold_at(None if self.restarted == NO_RESTART else int(self.message))
         task = asyncio.create_task(procedure.run(site))
         await asyncio.wait([held, task], return_when=asyncio.FIRST_COMPLETED)
         if not held.done():
