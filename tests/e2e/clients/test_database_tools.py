@@ -261,9 +261,6 @@ def test_users_are_restored_from_a_dump_and_from_a_backup(tmp_path):
         with Server.up(tmp_path / directory, "--auth") as server:
             if directory == "new":
                 first_user(server, "bob")
-                shutil.rmtree(
-                    tmp_path / "dump/config"
-                )  # mongorestore requires this for a router's dump
                 tool("mongorestore", uri(server, "bob"), str(tmp_path / "dump"))
             with MongoClient(uri(server, "eve")) as client:
                 assert client.shop.c.find_one() == {"_id": 1}
