@@ -3,7 +3,7 @@
     .venv/bin/python bench/bulk.py [NAME=CHECKOUT]
 
 An optional second checkout, with its own `.venv`, is measured in alternating rounds. Writes the
-elapsed time and the cluster's CPU time, in microseconds per document, to `bench/bulk.json`.
+elapsed time and the cluster's CPU time, in microseconds per document, to `bench/results/bulk.json`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from sides import cpu_seconds  # noqa: E402
 
 from e2e.cluster.up import Cluster  # noqa: E402
 
-RESULTS = Path(__file__).with_suffix(".json")
+RESULTS = Path(__file__).parent / "results/bulk.json"
 DOCUMENTS = 30_000
 ROUNDS = 9
 INSTALLING = "Installing a snapshot"

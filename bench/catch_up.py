@@ -5,7 +5,7 @@
 Eight clients write to a three-member replica set whose event loops are instrumented with
 `loop_probe`. One member is stopped until it is far behind, and then catches up either from the log
 or from a snapshot. The same load without the catch-up is the baseline. Wall-clock stalls include
-other load on the machine; CPU time does not. Writes `bench/catch_up.json`.
+other load on the machine; CPU time does not. Writes `bench/results/catch_up.json`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ sys.path[:0] = [str(ROOT / "tests")]
 from support.replication_kit import free_ports  # noqa: E402
 from support.waiting import wait_until  # noqa: E402
 
-RESULTS = ROOT / "bench" / "catch_up.json"
+RESULTS = ROOT / "bench/results/catch_up.json"
 WRITERS = 8
 BASE_SECONDS = 10.0
 FILL_BYTES = 10_000

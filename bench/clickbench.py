@@ -4,7 +4,7 @@
 
 The schema, the indexes and the queries are read from a checkout of ClickHouse/ClickBench. The rows
 are not ClickBench's, so the figures cannot be compared with its published ones. After the load and
-a restart, each query runs twice. `--publish` writes `bench/clickbench.json`.
+a restart, each query runs twice. `--publish` writes `bench/results/clickbench.json`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from large import Server
 
 from psdb_base.version import PSDB_VERSION
 
-RESULTS = Path(__file__).with_suffix(".json")
+RESULTS = Path(__file__).parent / "results/clickbench.json"
 DOCUMENTS = 100_000
 START = datetime.datetime(2013, 7, 1, tzinfo=datetime.UTC)
 LETTERS = "абвгдежзиклмнопрстуя"

@@ -2,7 +2,7 @@
 
     .venv/bin/python bench/cores.py
 
-Writes the requests per second with one process and with two to `bench/cores.json`.
+Writes the requests per second with one process and with two to `bench/results/cores.json`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ sys.path[:0] = [str(Path(__file__).resolve().parents[1] / "tests")]
 
 from e2e.cluster.up import Cluster  # noqa: E402
 
-RESULTS = Path(__file__).with_suffix(".json")
+RESULTS = Path(__file__).parent / "results/cores.json"
 CLIENTS = 16
 SECONDS = 2.0
 ROUNDS = 5

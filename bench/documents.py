@@ -4,7 +4,7 @@
 
 Both servers are one-member replica sets with equal caches. Cold work is the first after a restart,
 with the files in the operating system's cache; data beyond a server's cache is in the same state.
-Every document is read back and compared. `--publish` writes `bench/documents.json`.
+Every document is read back and compared. `--publish` writes `bench/results/documents.json`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from pymongo.collection import Collection
 
 from psdb_base.version import PSDB_VERSION
 
-RESULTS = Path(__file__).with_suffix(".json")
+RESULTS = Path(__file__).parent / "results/documents.json"
 KINDS = ("plain", "mongoose", "ledger", "article", "embedding", "file")
 SHELVES = 200
 FLOOR_SECONDS = 0.01

@@ -1,4 +1,4 @@
-"""Draws the chart of failover times from `bench/failovers.jsonl`, to which `make soak` appends."""
+"""Charts the failover times that `make soak` appends to `bench/results/failovers.jsonl`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
-RECORD = ROOT / "bench" / "failovers.jsonl"
+RECORD = ROOT / "bench/results/failovers.jsonl"
 PICTURE = ROOT / "docs" / "pictures" / "failovers.svg"
 WIDTH, LEFT, ROW, TOP = 720, 190, 44, 40
 SECONDS_MAX = 8.0

@@ -3,7 +3,7 @@
     .venv/bin/python bench/footprint.py [NAME=CHECKOUT]
 
 An optional second checkout, with its own `.venv`, is measured in alternating steps. Writes
-`bench/footprint.json`.
+`bench/results/footprint.json`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from sides import Side, timed  # noqa: E402
 from psdb_base.version import PSDB_VERSION  # noqa: E402
 from support.servers import RawClient, Server  # noqa: E402
 
-RESULTS = Path(__file__).with_suffix(".json")
+RESULTS = Path(__file__).parent / "results/footprint.json"
 DOCUMENTS = 1_000_000
 BATCH = 5000
 CONNECTIONS = 800

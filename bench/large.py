@@ -5,7 +5,8 @@
 Both run as one-member replica sets. PSDB has a cache of 256 MB. MongoDB has 1 GB, because with less
 its load takes many times as long. Without `--mongod`, only PSDB runs. The operating system's page
 cache stays warm for both. Memory is the anonymous memory of all server processes, sampled five
-times a second. `--publish` stores the result in `bench/large.json`, under its number of documents.
+times a second. `--publish` stores the result in `bench/results/large.json`, under its number of
+documents.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from sides import cpu_seconds
 from psdb.launch.ports import Ports
 from psdb_base.version import PSDB_VERSION
 
-RESULTS = Path(__file__).with_suffix(".json")
+RESULTS = Path(__file__).parent / "results/large.json"
 BATCH = 5000
 WORDS = [
     f"{a}{b}{c}"

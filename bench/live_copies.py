@@ -2,7 +2,8 @@
 
     .venv/bin/python bench/live_copies.py
 
-One client updates the collection throughout, as fast as it can. Writes `bench/live_copies.json`.
+One client updates the collection throughout, as fast as it can.
+Writes `bench/results/live_copies.json`.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from pymongo.errors import OperationFailure
 
 from psdb.testing import ReplicaSet, ShardedCluster
 
-RESULTS = Path(__file__).with_suffix(".json")
+RESULTS = Path(__file__).parent / "results/live_copies.json"
 DOCUMENTS = 100_000
 WRITES_BLOCKED = 371
 

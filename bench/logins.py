@@ -2,7 +2,7 @@
 
     .venv/bin/python bench/logins.py
 
-Writes `bench/logins.json`.
+Writes `bench/results/logins.json`.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def main() -> None:
             rounds = [[timed(getattr(side, name), 50) for side in sides] for _ in range(ROUNDS)]
             ratio = ratio_of(*map(list, zip(*rounds, strict=True)))
             found["ratios"][name] = [round(value, 2) for value in ratio]
-    Path(__file__).with_suffix(".json").write_text(json.dumps(found, indent=1) + "\n")
+    (Path(__file__).parent / "results/logins.json").write_text(json.dumps(found, indent=1) + "\n")
     print(found)
 
 

@@ -4,7 +4,7 @@
 
 The data is that of `large.py`, and each server has a cache of 256 MB. Memory is the peak anonymous
 memory of the largest process that takes part, server or tool, sampled ten times a second.
-`--publish` stores the result in `bench/maintenance.json`.
+`--publish` stores the result in `bench/results/maintenance.json`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from pymongo import MongoClient
 
 from psdb_base.version import PSDB_VERSION
 
-RESULTS = Path(__file__).with_suffix(".json")
+RESULTS = Path(__file__).parent / "results/maintenance.json"
 PSDB = str(Path(sys.executable).with_name("psdb"))
 CACHE = "--cacheSizeMB=256"
 

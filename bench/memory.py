@@ -7,7 +7,8 @@ open and drop their data, and a checkpoint follows. Resident memory is sampled a
 one minute after the last. A second server then loads many documents under `loop_probe`, to find the
 longest garbage collection pause in CPU time.
 
-Writes `bench/memory.json`. Exits with 1 if memory grows after the fourth round or stays high, or if
+Writes `bench/results/memory.json`.
+Exits with 1 if memory grows after the fourth round or stays high, or if
 a pause is too long.
 """
 
@@ -30,7 +31,7 @@ from psdb_base.version import PSDB_VERSION  # noqa: E402
 from support.memory_kit import Visitors  # noqa: E402
 from support.servers import Server  # noqa: E402
 
-RESULTS: Final = ROOT / "bench" / "memory.json"
+RESULTS: Final = ROOT / "bench/results/memory.json"
 STEADY_ROUND: Final = 4
 """Memory must not grow after this round."""
 GROWTH_MIB: Final = 32

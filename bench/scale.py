@@ -1,7 +1,7 @@
 """Sharding benchmark: the gain from more shards, routing overhead, and the number of chunks.
 
 Servers and clients are separate processes that share one machine, so compare figures only within a
-run. Writes `bench/scale.json`, `docs/reference/scale.md` and its charts.
+run. Writes `bench/results/scale.json`, `docs/reference/scale.md` and its charts.
 """
 
 from __future__ import annotations
@@ -373,7 +373,7 @@ def main() -> None:
         help="short smoke test that prints its results and writes nothing",
     )
     options = parser.parse_args()
-    path = ROOT / "bench/scale.json"
+    path = ROOT / "bench/results/scale.json"
     if options.quick:
         results = measure((1, 100, 1000), 10_000, 2)
         _page(results)

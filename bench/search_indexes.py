@@ -6,7 +6,7 @@ Every ratio is that of two measurements from the same run, through PyMongo and `
 are the CPU time of the server's event loop, except for restarts, which are elapsed time. The texts
 have 8 to 24 invented words from a Zipf distribution. `--growth` builds each index again with ten
 times the documents. Other options, such as `--cacheSizeMB=64`, go to the server. `--publish` writes
-the medians of the runs to `bench/search_indexes.json`.
+the medians of the runs to `bench/results/search_indexes.json`.
 """
 
 from __future__ import annotations
@@ -235,7 +235,7 @@ def main() -> None:
         found[kind] = {name: round(value, 2) for name, value in medians.items()}
         print(kind, found[kind], flush=True)
     if args.publish:
-        path = Path(__file__).with_suffix(".json")
+        path = Path(__file__).parent / "results/search_indexes.json"
         others = json.loads(path.read_text(encoding="utf-8")) if path.exists() else {}
         path.write_text(json.dumps(others | found, indent=1) + "\n", encoding="utf-8")
 

@@ -4,7 +4,7 @@
 
 One client process opens 1, 10 and 1,000 streams on one collection of a one-member replica set.
 Latency is the time from a write's acknowledgment to the delivery of its event. Writes
-`bench/streams.json`.
+`bench/results/streams.json`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ sys.path[:0] = [str(ROOT / "tests")]
 
 from e2e.cluster.up import Cluster  # noqa: E402
 
-RESULTS = ROOT / "bench" / "streams.json"
+RESULTS = ROOT / "bench/results/streams.json"
 STREAMS = {1: 300, 10: 200, 1000: 20}
 """The number of writes to measure for each number of streams."""
 EVENTS = 20_000

@@ -30,7 +30,7 @@ from switch_cases import CASES, DOCUMENTS, Case, load
 from psdb_base.version import PSDB_VERSION
 from psdb_server.optimizations import DISABLED, SWITCHES
 
-RESULTS = Path(__file__).with_suffix(".json")
+RESULTS = Path(__file__).parent / "results/switches.json"
 GAIN_MIN = 0.1
 SAMPLE_SECONDS = 0.25
 WARM_UP_SECONDS = 0.05

@@ -3,7 +3,8 @@
     .venv/bin/python bench/text_search.py [--texts 100000]
 
 Both queries return the ten best documents with their scores, through PyMongo and `psdb up`. The
-texts have 8 to 16 words from a Zipf distribution. `--publish` writes `bench/text_search.json`.
+texts have 8 to 16 words from a Zipf distribution.
+`--publish` writes `bench/results/text_search.json`.
 """
 
 from __future__ import annotations
@@ -117,7 +118,7 @@ def main() -> None:
             print(name, found[name], flush=True)
     if args.publish:
         text = json.dumps(found, indent=1) + "\n"
-        Path(__file__).with_suffix(".json").write_text(text, encoding="utf-8")
+        (Path(__file__).parent / "results/text_search.json").write_text(text, encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@
 
 One client alternates rounds of plain inserts and of transactions that insert one document per
 shard. Then 1,000 transactions stay open while plain inserts continue. Writes
-`bench/transactions.json`.
+`bench/results/transactions.json`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ sys.path.insert(0, str(ROOT / "tests"))
 
 from e2e.cluster.up import Client, Cluster  # noqa: E402
 
-RESULTS: Final = ROOT / "bench" / "transactions.json"
+RESULTS: Final = ROOT / "bench/results/transactions.json"
 ROUNDS: Final = 45
 EACH: Final = 60
 OPEN: Final = 1000

@@ -3,7 +3,7 @@
     .venv/bin/python bench/vector_search.py [--vectors 100000] [--dimensions 384] [--arrays]
 
 Queries go through PyMongo to `psdb up`, and take turns with a matrix product and a partial sort in
-this process. `--publish` writes `bench/vector_search.json`.
+this process. `--publish` writes `bench/results/vector_search.json`.
 """
 
 from __future__ import annotations
@@ -148,7 +148,9 @@ def main() -> None:
         load(client.bench.vectors, matrix, arrays=args.arrays)
         found["indexes"] = measure(server, client.bench.vectors, matrix)
     if args.publish:
-        Path(__file__).with_suffix(".json").write_text(json.dumps(found, indent=1) + "\n")
+        (Path(__file__).parent / "results/vector_search.json").write_text(
+            json.dumps(found, indent=1) + "\n"
+        )
 
 
 if __name__ == "__main__":

@@ -134,7 +134,7 @@ def failovers(first: int, count: int) -> Outcome:
         "tests/e2e/cluster/test_replica_set_faults.py",
         PSDB_FAILOVER_ROUNDS=str(count),
         PSDB_FAILOVER_FIRST=str(first),
-        PSDB_FAILOVER_RECORD=str(ROOT / "bench" / "failovers.jsonl"),
+        PSDB_FAILOVER_RECORD=str(ROOT / "bench/results/failovers.jsonl"),
     )
 
 

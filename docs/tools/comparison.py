@@ -1,4 +1,4 @@
-"""The comparison with MongoDB in the manual and the README, generated from `bench/versus.json`."""
+"""The comparison with MongoDB in the manual and the README, from `bench/results/versus.json`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The performance page and the table of optimizations, generated from `bench/*.json`."""
+"""The performance page and the table of optimizations, generated from `bench/results/*.json`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Results = Mapping[str, Any]
 
 def read(name: str) -> Any:
     """Return the results of a program in `bench/`."""
-    return json.loads((ROOT / f"bench/{name}.json").read_text(encoding="utf-8"))
+    return json.loads((ROOT / f"bench/results/{name}.json").read_text(encoding="utf-8"))
 
 
 def page() -> str:
