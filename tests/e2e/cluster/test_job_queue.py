@@ -62,9 +62,11 @@ def test_each_job_finds_its_order(tmp_path):
             try:
                 for step, name in zip(range(1, KILLS + 1), cycle(SETS)):
                     count = JOBS * step // (KILLS + 1)
-                    wait_until(partial(has_taken, count), "jobs are taken", seconds=400)
+                    wait_until(
+                        partial(has_taken, count), "jobs are taken", seconds=400, strict=True
+                    )
                     cluster.kill_primary(name)
-                wait_until(partial(has_taken, JOBS), "all jobs are taken", seconds=400)
+                wait_until(partial(has_taken, JOBS), "all jobs are taken", seconds=400, strict=True)
             finally:
                 is_over.set()
         assert len(moves) > KILLS

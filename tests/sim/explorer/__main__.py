@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import argparse
-import multiprocessing
 import os
 import sys
 from fnmatch import fnmatchcase
-from multiprocessing.connection import wait
 from pathlib import Path
 
 from sim.explorer.cases import SERIES, WHOLE, Case, Share
 from sim.explorer.exploration import Explorer, by_opening, report
+from sim.explorer.forks import in_parallel
 from sim.explorer.suites import DIMENSIONS, SUITES
 
 
@@ -37,6 +36,19 @@ def parse_share(text):
     return Share(number, parts)
 
 
+def parse_jobs(text):
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("at least one process is needed")
+    return int(text)
+
+
+def add_run_options(parser):
+    add = parser.add_argument
+    add("--share", type=parse_share, default=WHOLE, metavar="K/N", help="run part K of N")
+    add("--jobs", type=parse_jobs, default=os.cpu_count(), help="the number of parallel processes")
+    add("--trace", action="store_true", help="print every message")
+
+
 def make_parser():
     parser = argparse.ArgumentParser(prog="make explore", description=__doc__)
     add = parser.add_argument
@@ -45,8 +57,6 @@ def make_parser():
     for name, values in DIMENSIONS.items():
         add(f"--{name}", metavar="GLOB,...", default="*", help=f"select among {', '.join(values)}")
     add("--seed", type=int, default=0, help="vary the choices that the suites leave open")
-    add("--share", type=parse_share, default=WHOLE, metavar="K/N", help="run part K of N")
-    add("--jobs", type=int, default=os.cpu_count(), help="the number of parallel processes")
     add(
         "--findings",
         type=Path,
@@ -54,7 +64,7 @@ def make_parser():
         help="where a run of suites lists its failed cases (default: %(default)s)",
     )
     add("--failed", action="store_true", help="run only the cases in that list")
-    add("--trace", action="store_true", help="print every message")
+    add_run_options(parser)
     return parser
 
 
@@ -75,31 +85,17 @@ def select(options):
 
 
 def explore_in_parallel(cases, jobs, share, is_traced):
-    def work(groups, pipe):
+    def explore(groups):
         with Explorer() as explorer:
             for group in groups:
-                pipe.send(list(explorer.explore(group, share, is_traced)))
-        pipe.send(None)
+                yield from explorer.explore(group, share, is_traced)
 
-    context, groups, workers = multiprocessing.get_context("fork"), by_opening(cases), {}
-    for number in range(min(jobs, len(groups))):
-        near, far = context.Pipe()
-        workers[near] = context.Process(target=work, args=(groups[number::jobs], far), daemon=True)
-        workers[near].start()
-        far.close()
-    while workers:
-        for pipe in wait(list(workers)):
-            if (verdicts := pipe.recv()) is None:
-                workers.pop(pipe).join()
-            else:
-                yield from verdicts
+    return in_parallel(explore, by_opening(cases), jobs)
 
 
 def main():
     parser = make_parser()
     options = parser.parse_args()
-    if options.jobs < 1:
-        parser.error("--jobs must be at least 1")
     if not (cases := select(options)):
         parser.error("no case is selected")
     findings, count = {}, 0

@@ -30,7 +30,7 @@ class Explorer(ExitStack):
 
     def __init__(self):
         super().__init__()
-        _preload()
+        preload()
         self._clusters = {}
         self.judge = Judge(cache(self.history_of))
         self.callback(self.judge.close)
@@ -81,7 +81,7 @@ def report(findings):
     return "\n".join(lines)
 
 
-def _preload():
+def preload():
     """Import what servers import on first use, which each forked case would otherwise repeat."""
     for name in modules():
         if name.startswith(SERVER_PACKAGES) and not name.endswith("__main__"):

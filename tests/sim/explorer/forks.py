@@ -5,7 +5,9 @@ from __future__ import annotations
 import gc
 import os
 import traceback
+from functools import partial
 from multiprocessing import Pipe
+from multiprocessing.connection import wait
 
 
 class ChildFailed(Exception):
@@ -20,6 +22,25 @@ def in_fork(function, *arguments):
     finally:
         pipe.close()
         os.waitpid(pid, 0)
+
+
+def in_parallel(generate, items, jobs):
+    """Divide `items` among processes, and yield what `generate` yields for each one's part."""
+
+    def work(part, pipe):
+        gc.enable()  # unlike a case, a worker lives long
+        for result in generate(part):
+            pipe.send(result)
+        pipe.send(None)
+
+    parts = [items[number::jobs] for number in range(min(jobs, len(items)))]
+    workers = {pipe: pid for pid, pipe in (_fork(partial(work, part)) for part in parts)}
+    while workers:
+        for pipe in wait(list(workers)):
+            if (result := pipe.recv()) is None:
+                os.waitpid(workers.pop(pipe), 0)
+            else:
+                yield result
 
 
 class Template:

@@ -31,14 +31,24 @@ class Aftermath(NamedTuple):
         return 2 if self.restarted == NO_RESTART else 1, PROCEDURES[self.procedure].has_one_shard
 
     async def interruptions(self, site, application):
-        """Return a case for each message of the procedure, and each set that takes part in it."""
+        """Return a case for each message of the procedure, and each set that takes part in it.
+
+        A set is restarted at each message that it sends or receives, and at the next one. From
+        then on it knows nothing new, so further restarts would find it in the same state.
+        """
         await _begin(site, application)
         site.fabric.hold_at(None)
         await PROCEDURES[self.procedure].run(site)
-        messages = site.fabric.messages
-        names = sorted({set_of(each.callee) for each in messages} & site.sets.keys())
-        numbers = [n for n, each in enumerate(messages) if each.command not in _READS]
-        return [Aftermath(self.procedure, name, str(n)) for n in numbers for name in names]
+        cases, previous = [], set()
+        for message in site.fabric.messages:
+            if message.command not in _READS:
+                ends = {set_of(message.caller), set_of(message.callee)} & site.sets.keys()
+                number = str(message.number)
+                cases += [
+                    Aftermath(self.procedure, name, number) for name in sorted(ends | previous)
+                ]
+                previous = ends
+        return cases
 
     async def run(self, site, application):
         procedure, checking = PROCEDURES[self.procedure], application.checking
@@ -97,7 +107,18 @@ class Aftermath(NamedTuple):
         await asyncio.sleep(1)
 
 
-_READS = "find", "getMore", "_configsvrGetShards"
+_READS = (
+    "buildInfo",
+    "find",
+    "getMore",
+    "isMaster",
+    "shardingState",
+    "_configsvrGetDatabase",
+    "_configsvrGetRouting",
+    "_configsvrGetShards",
+    "_shardsvrCheckReachable",
+    "_shardsvrDescribePart",
+)
 """A restart at one of these is the same as a restart at the next message."""
 
 

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from itertools import islice, product
 
 from sim.explorer.cases import WHOLE
-from sim.explorer.exploration import _preload
+from sim.explorer.exploration import preload
 from sim.explorer.forks import ChildFailed, Template
 from sim.explorer.operating.aftermath import Aftermath
 from sim.explorer.operating.application import Application
@@ -34,7 +34,7 @@ class Explorer(ExitStack):
 
     def __init__(self):
         super().__init__()
-        _preload()
+        preload()
         self._sites = {}
 
     def cases(self, suite, share=WHOLE):

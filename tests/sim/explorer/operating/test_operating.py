@@ -10,7 +10,7 @@ from sim.explorer.operating.exploration import Explorer, report
 pytestmark = [pytest.mark.workload, pytest.mark.timeout(600)]
 
 
-@pytest.mark.parametrize(("suite", "slices"), [("procedures", 4), ("clocks", 7), ("restarts", 127)])
+@pytest.mark.parametrize(("suite", "slices"), [("procedures", 4), ("clocks", 7), ("restarts", 61)])
 def test_a_slice(pytestconfig, suite, slices):
     with Explorer() as explorer:
         cases = list(explorer.cases(suite, Share(pytestconfig.option.long_slice or 0, slices)))
