@@ -17,16 +17,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from sim import replica_scenario, resharding, sharded
-from sim.ambushed_commits import AmbushedCommits
 from sim.hosts import scenario as hosts
 from sim.interleavings.scenario import InterleavingScenario
 from sim.loop import START_SECONDS
 from sim.operations import scenario as operations
-from sim.scenario import Scenario
-from sim.stream_consumers import StreamScenario
-from sim.transaction_workload import TransactionScenario
-from sim.trial import Trial
+from sim.workloads import replica_scenario, resharding, sharded
+from sim.workloads.ambushed_commits import AmbushedCommits
+from sim.workloads.scenario import Scenario
+from sim.workloads.stream_consumers import StreamScenario
+from sim.workloads.transaction_workload import TransactionScenario
+from sim.workloads.trial import Trial
 
 Counters = dict[str, Callable[[Any], float]]
 """Functions that read a count from the result of one seed, by the name of the count."""

@@ -14,7 +14,7 @@ from sim.cluster import SimNode
 from sim.loop import SimLoop, run
 from sim.network import Fabric
 from sim.replica_client import SetClient
-from sim.replica_scenario import PORT
+from sim.workloads.replica_scenario import PORT
 from sim.world import SimMachine
 
 OPTIONS: Document = {"replication": {"replSetName": "rs0"}}

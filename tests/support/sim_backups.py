@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from sim.backups import RestoredCluster, sources_of
-from sim.replica_workload import DB
-from sim.sharded import ITEMS
+from sim.workloads.backups import RestoredCluster, sources_of
+from sim.workloads.replica_workload import DB
+from sim.workloads.sharded import ITEMS
 
 ITEMS_NS = f"{DB}.items"
 

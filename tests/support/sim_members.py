@@ -6,8 +6,8 @@ import contextlib
 
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
-from sim.replica_scenario import PORT
 from sim.replicas import address
+from sim.workloads.replica_scenario import PORT
 
 
 async def command(replicas, node, body, db="admin"):

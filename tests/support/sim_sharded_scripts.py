@@ -10,8 +10,8 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from sim.client import ConnectionLost, SimClient
 from sim.cluster import SimNode
-from sim.replica_scenario import PORT
-from sim.sharded import ROUTER_PORT, Plan, ShardedScenario
+from sim.workloads.replica_scenario import PORT
+from sim.workloads.sharded import ROUTER_PORT, Plan, ShardedScenario
 
 
 class Scripted(ShardedScenario):

@@ -14,12 +14,12 @@ from psdb.recovery.restore import Restore
 from psdb.recovery.times import Limit
 from psdb_base.errors import Code, MongoError
 from psdb_world.hybrid_clock import timestamp_to_int
-from sim.backups import load_restored, sources_of
 from sim.hosts.deployment import Cluster
 from sim.operations.model import Change
 from sim.operations.restores import check_before
-from sim.replica_workload import DB, Worker
-from sim.workload import expect
+from sim.workloads.backups import load_restored, sources_of
+from sim.workloads.replica_workload import DB, Worker
+from sim.workloads.workload import expect
 from sim.world import SimMachine
 
 START_SECONDS_MAX = 90

@@ -22,11 +22,11 @@ from psdb_wire.channel import LocalChannel
 from sim.client import ConnectionLost, SimClient, statement_errors
 from sim.cluster import SimNode
 from sim.loop import PowerLost
-from sim.member_kinds import DEFAULT_CONCERN
 from sim.replica_client import SetClient
-from sim.replica_scenario import PORT
-from sim.replica_workload import DB
 from sim.replicas import set_of
+from sim.workloads.member_kinds import DEFAULT_CONCERN
+from sim.workloads.replica_scenario import PORT
+from sim.workloads.replica_workload import DB
 from sim.world import SimMachine
 
 ARBITER = {"arbiterOnly": True}

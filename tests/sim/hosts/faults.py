@@ -15,7 +15,7 @@ from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from sim.hosts.deployment import admin
 from sim.replicas import set_of
-from sim.workload import expect
+from sim.workloads.workload import expect
 
 
 def name_of(cluster, node):

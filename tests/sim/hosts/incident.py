@@ -9,7 +9,7 @@ import pytest
 from sim.hosts import remedies
 from sim.hosts.deployment import admin
 from sim.hosts.scripted import THREE, insert, play
-from sim.replica_workload import DB
+from sim.workloads.replica_workload import DB
 
 
 class Incident:

@@ -19,7 +19,7 @@ from sim.hosts import remedies
 from sim.hosts.deployment import admin, force
 from sim.hosts.faults import build_index_alone, recover_fully, restart
 from sim.replicas import set_of
-from sim.workload import expect
+from sim.workloads.workload import expect
 
 
 async def _spare_member(trial, group):

@@ -12,7 +12,7 @@ from psdb_server.diagnostics.survey import Answer
 from sim.hosts.deployment import admin
 from sim.loop import PowerLost
 from sim.replicas import set_of
-from sim.workload import expect
+from sim.workloads.workload import expect
 from sim.world import SimClock
 from support.pasting import next_command
 

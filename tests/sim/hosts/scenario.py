@@ -16,7 +16,6 @@ from collections import Counter, deque
 from dataclasses import dataclass
 from functools import partial
 
-from sim import replica_workload
 from sim.hosts import remedies
 from sim.hosts.backups import Archivist
 from sim.hosts.deployment import DELAY_SECONDS, Cluster, Shape, admin
@@ -24,11 +23,12 @@ from sim.hosts.faults import FAULTS
 from sim.hosts.mistakes import MISTAKES
 from sim.loop import OWNER, START_SECONDS, SimLoop, run
 from sim.network import Conditions, Fabric
-from sim.replica_invariants import InvariantChecker
-from sim.replica_workload import DB, ClientHistory, Inserter, Registers
 from sim.replicas import set_of
-from sim.trial import Trial
-from sim.workload import expect
+from sim.workloads import replica_workload
+from sim.workloads.replica_invariants import InvariantChecker
+from sim.workloads.replica_workload import DB, ClientHistory, Inserter, Registers
+from sim.workloads.trial import Trial
+from sim.workloads.workload import expect
 from support.store_kit import check_consistent
 
 SECONDS = 60.0

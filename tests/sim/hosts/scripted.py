@@ -6,7 +6,7 @@ import asyncio
 
 from sim.hosts.deployment import Shape, admin
 from sim.hosts.scenario import HostsScenario
-from sim.replica_workload import DB
+from sim.workloads.replica_workload import DB
 
 THREE = [{}, {}, {}]
 

@@ -10,8 +10,8 @@ from psdb_base.errors import MongoError
 from sim.hosts.deployment import ARBITER, DELAYED, Shape, admin
 from sim.hosts.faults import name_of, restart, rotate_names
 from sim.hosts.scripted import THREE, count_on, finding, insert, play
-from sim.replica_workload import DB
 from sim.replicas import set_of
+from sim.workloads.replica_workload import DB
 
 
 @pytest.mark.parametrize("name", ["other", "rs0"])

@@ -11,8 +11,8 @@ from sim.hosts import remedies
 from sim.hosts.deployment import ARBITER, DELAY_SECONDS, DELAYED, admin
 from sim.hosts.faults import name_of, restart, rotate_names
 from sim.hosts.scripted import THREE, count_on, finding, insert, logged, play
-from sim.replica_workload import DB
 from sim.replicas import set_of
+from sim.workloads.replica_workload import DB
 from support.sim_damage import PAGED, edit, expect_errors
 
 

@@ -23,7 +23,7 @@ from sim.hosts.deployment import ARBITER, DELAYED, HIDDEN, Shape, admin, force
 from sim.hosts.faults import as_standalone, build_index_alone, name_of, restart
 from sim.hosts.incident import remedy
 from sim.hosts.scripted import THREE, insert, logged
-from sim.replica_workload import DB
+from sim.workloads.replica_workload import DB
 from support.sim_damage import edit, expect_errors
 
 KEYED = Shape({"rs0": THREE}, key=b"key")

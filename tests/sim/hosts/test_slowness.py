@@ -8,8 +8,8 @@ import pytest
 
 from sim.hosts.deployment import Shape
 from sim.hosts.scripted import THREE, count_on, finding, insert, logged, play
-from sim.replica_workload import DB
 from sim.replicas import set_of
+from sim.workloads.replica_workload import DB
 
 
 @pytest.mark.workload

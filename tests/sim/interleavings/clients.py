@@ -12,7 +12,7 @@ from psdb_base.errors import Code, MongoError
 from sim.interleavings import model
 from sim.interleavings.loop import heavy_tailed
 from sim.interleavings.model import FIRST_VOLATILE, INDEXES, NEAREST, UNIQUE, check_results
-from sim.workload import Violation, expect
+from sim.workloads.workload import Violation, expect
 
 DB = "d"
 KILLABLE = "killable"

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from sim.workload import expect
+from sim.workloads.workload import expect
 
 STATES = ("a", "b", "c")
 KEYS = 12

@@ -20,7 +20,7 @@ from sim.interleavings import clients, model
 from sim.interleavings.clients import DB
 from sim.interleavings.loop import DelayingLoop
 from sim.loop import START_SECONDS, running
-from sim.workload import expect
+from sim.workloads.workload import expect
 from support.store_kit import check_index
 from support.thresholds import draw_store_options, draw_thresholds, shrunk
 

@@ -13,7 +13,7 @@ from bson.min_key import MinKey
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.sharding.shard_keys import KeyPattern
 from sim.operations.commands import DB, ZONE_RANGES
-from sim.workload import expect
+from sim.workloads.workload import expect
 
 CONFIG_COLLECTIONS = ("chunks", "collections", "databases", "settings", "shards", "tags")
 

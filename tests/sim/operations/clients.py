@@ -10,10 +10,10 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import MongoError
 from sim.client import ConnectionLost
 from sim.operations.commands import DB, document
-from sim.replica_workload import Worker
-from sim.sharded import UNKNOWN
-from sim.transaction_workload import TRANSIENT
-from sim.workload import expect
+from sim.workloads.replica_workload import Worker
+from sim.workloads.sharded import UNKNOWN
+from sim.workloads.transaction_workload import TRANSIENT
+from sim.workloads.workload import expect
 
 STREAM_ENDINGS = UNKNOWN | {280, 286}
 """A stream also ends if a shard that it needs is removed."""

@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from sim.workload import expect
+from sim.workloads.workload import expect
 
 
 class Catalog:

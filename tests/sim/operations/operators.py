@@ -13,7 +13,7 @@ from sim.operations.clients import Application
 from sim.operations.commands import DB, ZONES, Generator, Order, document
 from sim.operations.model import Change
 from sim.replica_client import UNKNOWN as LOST
-from sim.workload import expect
+from sim.workloads.workload import expect
 
 NO_ANSWER = LOST | {6, 50, 89, 91, 133, 202, 262}
 """The errors after which a command may have taken effect. Any other is a refusal."""

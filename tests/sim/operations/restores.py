@@ -6,9 +6,9 @@ from itertools import combinations
 
 from psdb_wire.connectors import addresses
 from psdb_world.hybrid_clock import timestamp_to_int
-from sim.backups import Restores
 from sim.operations.commands import DB
-from sim.workload import Violation, expect
+from sim.workloads.backups import Restores
+from sim.workloads.workload import Violation, expect
 
 
 class OperationsRestores(Restores):

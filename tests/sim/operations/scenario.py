@@ -21,9 +21,9 @@ from sim.operations.clients import SlowReader, Transactor, Watcher, Writer
 from sim.operations.commands import DB, document
 from sim.operations.operators import Operator, Tenant
 from sim.operations.restores import OperationsRestores
-from sim.sharded import CONFIG, Plan, ShardedScenario
-from sim.sharded_transfers import nothing_left
-from sim.workload import Violation, expect
+from sim.workloads.sharded import CONFIG, Plan, ShardedScenario
+from sim.workloads.sharded_transfers import nothing_left
+from sim.workloads.workload import Violation, expect
 
 SECONDS = 15.0
 CONVERGE_SECONDS_MAX = 150.0

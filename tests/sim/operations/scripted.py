@@ -8,8 +8,8 @@ from inspect import Signature, signature
 from psdb_base.encoding.bson_codec import decode
 from sim.client import SimClient
 from sim.loop import run
-from sim.replica_scenario import PORT
-from sim.sharded import CONFIG, Plan, ShardedScenario
+from sim.workloads.replica_scenario import PORT
+from sim.workloads.sharded import CONFIG, Plan, ShardedScenario
 
 DB = "d"
 NS = "d.c"

@@ -9,8 +9,8 @@ import pytest
 from psdb_router.heartbeat import PING_SECONDS
 from psdb_server.peers.shards import connect_over_network
 from sim.operations.scripted import DB, NS, A, B, C, scripted
-from sim.replica_scenario import PORT
-from sim.sharded import CONFIG
+from sim.workloads.replica_scenario import PORT
+from sim.workloads.sharded import CONFIG
 
 IDENTITY = {"find": "system.version", "filter": {"_id": "shardIdentity"}}
 

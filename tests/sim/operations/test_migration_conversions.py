@@ -26,7 +26,7 @@ CONVERSIONS = [
 
 @pytest.fixture(autouse=True)
 def _default_options(monkeypatch):
-    monkeypatch.setattr("sim.sharded.draw_store_options", lambda _rng: StoreOptions())
+    monkeypatch.setattr("sim.workloads.sharded.draw_store_options", lambda _rng: StoreOptions())
 
 
 def counting(counts, kind, convert):

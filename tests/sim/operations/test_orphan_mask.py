@@ -16,7 +16,7 @@ INDEXED_COUNT = [{"$match": {"kind": 3}}, {"$count": "n"}]
 
 @pytest.fixture(autouse=True)
 def _room_for_the_mask(monkeypatch):
-    monkeypatch.setattr("sim.sharded.draw_store_options", lambda _rng: StoreOptions())
+    monkeypatch.setattr("sim.workloads.sharded.draw_store_options", lambda _rng: StoreOptions())
 
 
 async def leave_orphans(cluster):

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from psdb_world.hybrid_clock import timestamp_to_int
-from sim.backups import RestoredCluster, sources_of, take_backup
 from sim.operations.scripted import DB, A, scripted
-from sim.replica_scenario import PORT
+from sim.workloads.backups import RestoredCluster, sources_of, take_backup
+from sim.workloads.replica_scenario import PORT
 
 
 @pytest.mark.workload

@@ -29,8 +29,8 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
     ),
     "a single member replies before its log is synced": (
         "a leader counts its own entries before they are durable",
-        "sim/test_power_cut.py::test_a_disk_that_does_not_sync_is_detected",
-        "sim/test_power_cut.py::test_a_reply_before_the_commit_is_detected",
+        "sim/storage/test_power_cut.py::test_a_disk_that_does_not_sync_is_detected",
+        "sim/storage/test_power_cut.py::test_a_reply_before_the_commit_is_detected",
     ),
     "committed entries are not durable; all members lose power": (
         "a follower acknowledges entries before they are durable",
@@ -68,7 +68,7 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
         ),
     ),
     "a member returns without its data at its old address": (
-        "sim/test_replica_sets.py::test_a_replica_set_keeps_its_guarantees",
+        "sim/replication/test_replica_sets.py::test_a_replica_set_keeps_its_guarantees",
         "integration/replication/test_membership.py::test_a_set_grows_loses_a_data_directory_and_shrinks",
     ),
     "a leader's disk hangs while its heartbeats flow": (
@@ -87,10 +87,10 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
     "a busy member loses its leadership": (
         "unit/base/test_real_liveness.py::test_heartbeats_continue_while_the_loop_stalls",
         "unit/base/test_real_liveness.py::test_heartbeats_continue_while_the_loop_is_slow",
-        "sim/test_event_loop_stalls.py::test_event_loop_stalls_cause_no_election",
+        "sim/replication/test_event_loop_stalls.py::test_event_loop_stalls_cause_no_election",
     ),
     "a statement that is retried across a failover takes effect twice": (
         "retryable-write records are not loaded at startup",
-        "sim/test_power_cut.py::test_a_server_that_forgets_statements_is_detected",
+        "sim/storage/test_power_cut.py::test_a_server_that_forgets_statements_is_detected",
     ),
 }

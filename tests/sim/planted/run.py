@@ -59,7 +59,7 @@ def by_storm(fault: Fault) -> str:
 
 def by_sim(fault: Fault) -> str:
     """Run replica set simulations until one fails."""
-    from sim.replica_scenario import run_seed
+    from sim.workloads.replica_scenario import run_seed
 
     for seed in range(SIM_SEEDS_MAX):
         try:
@@ -82,7 +82,7 @@ def by_test(fault: Fault) -> str:
 
 def by_transactions(fault: Fault) -> str:
     """Run transaction simulations until one fails."""
-    from sim.ambushed_commits import AmbushedCommits
+    from sim.workloads.ambushed_commits import AmbushedCommits
 
     for seed in range(SIM_SEEDS_MAX):
         try:

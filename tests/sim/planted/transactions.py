@@ -27,7 +27,7 @@ def _by_seeds(name: str, module: str, old: str, new: str = "") -> Fault:
 FAULTS: tuple[Fault, ...] = (
     _by_both(
         "a read view does not wait for earlier prepared transactions",
-        "sim.test_interleavings:test_a_read_view_waits_for_earlier_prepared_transactions",
+        "sim.sharding.test_interleavings:test_a_read_view_waits_for_earlier_prepared_transactions",
         "psdb_shardsvr.transactions.prepare_conflicts",
         "if pending.at <= at and",
         "if False and",
@@ -67,21 +67,21 @@ FAULTS: tuple[Fault, ...] = (
     ),
     _by_both(
         "a vote does not wait until it is committed",
-        "sim.test_interleavings:test_a_prepare_vote_waits_for_its_commit",
+        "sim.sharding.test_interleavings:test_a_prepare_vote_waits_for_its_commit",
         "psdb_shardsvr.middleware.stacks",
         'command.name != "abortTransaction"',
         'command.name not in ("abortTransaction", "_shardsvrPrepareTransaction")',
     ),
     _left_out(
         "a primary reports an outcome without confirming its leadership",
-        "sim.test_interleavings:test_a_possibly_deposed_primary_does_not_report_absence",
+        "sim.sharding.test_interleavings:test_a_possibly_deposed_primary_does_not_report_absence",
         "psdb_shardsvr.replication.replicated_writes",
         "await replica_set.waiters.linearize()",
         "pass",
     ),
     _left_out(
         "read-only participants are not confirmed",
-        "sim.test_interleavings:test_a_read_on_another_shard_may_be_rolled_back",
+        "sim.sharding.test_interleavings:test_a_read_on_another_shard_may_be_rolled_back",
         "psdb_router.commands.transactions",
         "    if not transaction.reads_confirmed:\n",
         "    if False:\n",
@@ -103,14 +103,14 @@ FAULTS: tuple[Fault, ...] = (
     ),
     _by_both(
         "recovering an outcome does not abort an undecided transaction",
-        "sim.test_interleavings:test_a_commit_fails_after_recovery_reported_an_abort",
+        "sim.sharding.test_interleavings:test_a_commit_fails_after_recovery_reported_an_abort",
         COMMANDS,
         "    transactions.end_part(lsid, number)\n    prepared = ",
         "    prepared = ",
     ),
     _by_both(
         "a retried cross-shard commit starts a new coordinator",
-        "sim.test_interleavings:test_a_commit_is_retried_after_its_coordinator_is_gone",
+        "sim.sharding.test_interleavings:test_a_commit_is_retried_after_its_coordinator_is_gone",
         COMMANDS,
         "        if transactions.was_committed(lsid, number):\n",
         "        if False:\n",
@@ -124,7 +124,7 @@ FAULTS: tuple[Fault, ...] = (
     ),
     _by_both(
         "a chunk with a prepared write is migrated",
-        "sim.test_interleavings:test_a_migration_does_not_copy_a_partial_transaction",
+        "sim.sharding.test_interleavings:test_a_migration_does_not_copy_a_partial_transaction",
         SECTIONS,
         "                await prepared.settled(ns)\n",
     ),

@@ -9,7 +9,7 @@ import pytest
 
 from sim.operations.scripted import DB, A, B, C, scripted
 from sim.protocol.steps import Transaction, client_of, drained, fail_point, numbered
-from sim.sharded import PORT
+from sim.workloads.sharded import PORT
 
 pytestmark = pytest.mark.workload
 

@@ -19,7 +19,7 @@ from psdb_world.network.tls import Tls, TlsOptions
 from psdb_world.real import RealNetwork
 from sim.loop import SimLoop, run
 from sim.network import Fabric
-from sim.recorder import Recorder
+from sim.simulator.recorder import Recorder
 from support.certificates import Authority
 
 READ, WRITE = 1001, 1002
