@@ -27,7 +27,9 @@ validation:
 
 nav:
   - Overview: index.md
+  - guides/installing.md
   - getting-started.md
+  - guides/sample-data.md
   - Vector, full-text and hybrid search: guides/search.md
   - Testing:
       - guides/pytest.md

@@ -9,17 +9,17 @@ from typing import Final
 from markup import join, table
 from performance import ROOT, SUMMARY, read
 
-_VERSION: Final = r"PSDB\s(\d\.\d+\.\d+(?:\.dev\d+)?)"
 _METHOD: Final = (
     "Other projects wrote the work in the first five rows. A ratio is PSDB's cost over that of "
-    "MongoDB 7.0 on the same two cores, so below 1 is faster."
+    "MongoDB 7.0 on the same two cores, so below 1 is faster. Each link gives the method and the "
+    "measured version."
 )
 
 
 def figures() -> str:
     rows = [_server_tests(), _driver_tests(), _clickbench(), _ycsb(), _tpcc(), _loads()]
     details = "[Performance](docs/reference/performance.md) has those figures."
-    return join([_METHOD, table(("Work", "Result", "PSDB"), rows), f"{SUMMARY} {details}"])
+    return join([_METHOD, table(("Work", "Result"), rows), f"{SUMMARY} {details}"])
 
 
 def _section(page: str, title: str) -> str:
@@ -41,7 +41,6 @@ def _server_tests() -> list[str]:
     return [
         f"[MongoDB's server tests]({page}#mongodbs-own-tests) of 2020, ten suites",
         f"{passed:,} of {passed + gaps:,} pass ({100 * passed / (passed + gaps):.1f} %)",
-        *_find(_VERSION, text),
     ]
 
 
@@ -53,7 +52,6 @@ def _driver_tests() -> list[str]:
     return [
         f"[PyMongo's test suite]({page}), on a replica set",
         f"{passed:,} of {ran:,} pass; MongoDB also fails {also_failed}",
-        *_find(_VERSION, _section(page, "Driver test results")),
     ]
 
 
@@ -64,7 +62,6 @@ def _clickbench() -> list[str]:
     return [
         "[ClickBench](docs/reference/performance.md#clickbench) on generated rows",
         f"{min(means):.2f} to {max(means):.1f} times the CPU time, depending on indexes and caches",
-        results["psdbVersion"],
     ]
 
 
@@ -72,13 +69,13 @@ def _ycsb() -> list[str]:
     text = _section("bench/README.md", "YCSB")
     ratios = sorted(re.findall(r"\| (\d+\.\d+)", text), key=float)
     result = f"{ratios[0]} to {ratios[-1]} times the CPU time"
-    return ["[YCSB](bench/README.md#ycsb) A, B, E and F", result, *_find(_VERSION, text)]
+    return ["[YCSB](bench/README.md#ycsb) A, B, E and F", result]
 
 
 def _tpcc() -> list[str]:
     text = _section("bench/README.md", "TPC-C")
     (ratio,) = _find(r"([\d.]+)\stimes", text)
-    return ["[TPC-C](bench/README.md#tpc-c)", f"{ratio} times the CPU time", *_find(_VERSION, text)]
+    return ["[TPC-C](bench/README.md#tpc-c)", f"{ratio} times the CPU time"]
 
 
 def _loads() -> list[str]:
@@ -87,5 +84,4 @@ def _loads() -> list[str]:
     return [
         "[Bulk loads](docs/reference/performance.md#kinds-of-document) of six kinds of document",
         f"{min(ratios):.1f} to {max(ratios):.1f} times the CPU time",
-        results["psdbVersion"],
     ]

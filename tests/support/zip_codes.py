@@ -44,7 +44,7 @@ def first_session(client: pymongo.MongoClient, port: int, how: str) -> None:
     assert len(counts) == 3
     assert min(counts) > 42_789 // 5
     with session() as names:
-        for block in blocks("docs/getting-started.md", "python", "Query with PyMongo"):
+        for block in blocks("docs/guides/sample-data.md", "python", "Query with PyMongo"):
             if countries is None and "db.countries" in block:
                 continue
             lines = [line for line in block.splitlines() if "plan" not in line]

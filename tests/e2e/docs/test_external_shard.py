@@ -1,4 +1,4 @@
-"""The tutorial's queries on a database that has moved to an external shard."""
+"""The manual's queries on a database that has moved to an external shard."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from pymongo.errors import OperationFailure
 
 from e2e.docs.code_blocks import blocks
 from psdb.testing import ShardedCluster
-from support.getting_started import PAGE, SCRIPT, needs_countries
 from support.other_engines import other_engine
+from support.sample_data import PAGE, SCRIPT, needs_countries
 
 
 def answer(example, names):

@@ -1,4 +1,4 @@
-"""The tutorial's ZIP code queries return the same results on three shards."""
+"""The manual's ZIP code queries return the same results on three shards."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page "Getting started", and the data that its examples need."""
+"""The page "Exploring sample data", and the data that its examples need."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from e2e.docs.code_blocks import ROOT
 
-PAGE = "docs/getting-started.md"
+PAGE = "docs/guides/sample-data.md"
 SCRIPT = ROOT / "examples/load_real_data.py"
 COUNTRIES = ROOT / "node_modules/world-countries/countries.json"
 needs_countries = pytest.mark.skipif(
