@@ -60,6 +60,17 @@ nav:
       - reference/cli.md
       - reference/mongod-options.md
       - reference/python-api.md
+      - reference/pytest.md
+      - reference/shell.md
+      - reference/import-export.md
+      - reference/sync.md
+      - reference/data-directories.md
+      - reference/image.md
+      - reference/replication.md
+      - reference/sharding.md
+      - reference/recovery.md
+      - reference/diagnostics.md
+      - reference/dashboard.md
       - reference/parameters.md
       - reference/errors.md
       - reference/versions.md

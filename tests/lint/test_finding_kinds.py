@@ -1,4 +1,4 @@
-"""Every kind of finding has a test of its remedy, and a row in the monitoring guide."""
+"""Every kind of finding has a test of its remedy, and a row in the diagnostics reference."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ def test_every_kind_has_a_test_of_its_remedy():
 
 
 def test_every_kind_is_documented():
-    guide = (ROOT / "docs/guides/monitoring.md").read_text()
-    assert [kind for kind in Kind if f"`{kind}`" not in guide] == []
+    page = (ROOT / "docs/reference/diagnostics.md").read_text()
+    assert [kind for kind in Kind if f"`{kind}`" not in page] == []
 
 
 def test_no_finding_has_an_undeclared_kind():

@@ -35,7 +35,7 @@ LOST_SET_REMEDY: Final = (
 
 
 class Kind(StrEnum):
-    """The kinds of findings. Each needs a test of its remedy, and a row in the monitoring guide."""
+    """The kinds of findings. Each needs a test of its remedy, and a row in the manual."""
 
     CLOCK_SKEW = "clockSkew"
     CONFLICTING_SETS = "conflictingSets"
