@@ -97,6 +97,13 @@ class MigratingRange:
                 removed.append(identifier)
         return copies, removed
 
+    def keeps(self, identifier: Any) -> bool:
+        """Return whether an `_id` is in the range, and no transaction may be moving it away."""
+        record = self.collection.by_id(self.collection.id_key(identifier))
+        if record is None or not self.holds(record.document()):
+            return False
+        return self.collection.intents is None or record.rid not in self.collection.intents.records
+
 
 class MigrationSource(SectionHolder):
     """The coordinator of one outgoing chunk migration.
@@ -313,6 +320,9 @@ class MigrationSource(SectionHolder):
         except MongoError as error:
             if error.code != Code.DUPLICATE_KEY:
                 raise
+            key = error.extra.get("keyValue", {})
+            if key.keys() == {"_id"} and self._part.keeps(key["_id"]):
+                raise  # both shards own that `_id`, so a retry would only block writes
             self._duplicate = error.copy()
             for record in paced(records, 5):
                 identifier = record.excerpt({"_id"})["_id"]
