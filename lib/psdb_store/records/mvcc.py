@@ -293,7 +293,7 @@ class MvccStore:
     def _is_in_window(self, age_ms: int, kept_bytes: float) -> bool:
         """Return whether a version is retained for the views that may be opened at a past time."""
         return (
-            age_ms < self.history_ms
+            max(0, age_ms) < self.history_ms
             # After a clock is set back, a negative age must not suspend the size limit.
             and (abs(age_ms) < self.held_ms or kept_bytes <= self.history_bytes)
             and kept_bytes <= self.pinned_bytes
@@ -316,7 +316,7 @@ class MvccStore:
         try:
             for row in rows:
                 _, at, wall, *_ = row
-                if self._is_in_window(max(0, latest_ms - wall), size - pruning.freed_bytes):
+                if self._is_in_window(latest_ms - wall, size - pruning.freed_bytes):
                     break
                 self._pruned_at = max(self._pruned_at, at)
                 steps += pruning.visit(row, times)

@@ -25,7 +25,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.profiler import Profiler
 from psdb_shardsvr.middleware import write_block
 from psdb_shardsvr.middleware.local_database import LocalDatabase
-from psdb_shardsvr.migration.departure import before_write
+from psdb_shardsvr.migration.departure import finish_before_use
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.prepare_conflicts import decided, results_decided
@@ -183,7 +183,7 @@ class Admissions:
 
     def departure(self, request: Request[Any]) -> Awaitable[None] | None:
         if request.routed is None and self._identity.is_leaving:
-            return before_write(request.node.migrations, request)
+            return finish_before_use(request.node.migrations, request)
         return None
 
     def is_staying(self, _template: RequestTemplate, _routed: RoutingMetadata | None) -> bool:

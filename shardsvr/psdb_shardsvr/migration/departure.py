@@ -43,7 +43,7 @@ async def finish(migrations: Migrations, *, awaits_readers: bool = True) -> None
                 unit.commit()
 
 
-async def before_write(migrations: Migrations, request: Request) -> None:
+async def finish_before_use(migrations: Migrations, request: Request) -> None:
     """Complete the departure before a client stores anything in the set.
 
     Any statement of a transaction counts, because a later drop would wait for that transaction.
