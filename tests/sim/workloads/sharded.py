@@ -790,7 +790,9 @@ class ShardedScenario(ReplicaScenario):
         for node in self.nodes:  # the cursors of disconnected clients would remain for ten minutes
             for cursor in list(node.member.cursors.open.values()):
                 await node.run(node.member.cursors.kill(cursor.id))
-        end = self.loop.time() + SETTLE_SECONDS_MAX
+        # A delayed statement can begin a transaction after its client has ended.
+        lifetime = self.nodes[0].member.parameters["transactionLifetimeLimitSeconds"]
+        end = self.loop.time() + SETTLE_SECONDS_MAX + lifetime
         await nothing_left(self.members, lambda: self.loop.time() > end)
         client = self.router_client()
         names = [*self.sharded, "counters"]
