@@ -156,7 +156,7 @@ class Engine:
         self.release_lock = release_lock
         self._join_budget()
         state.on_applied = self.schedule.note_entry
-        self.record_cache.on_superseded = self.schedule.note_superseded
+        self.record_cache.on_superseded = state.sessions.on_growth = self.schedule.note_superseded
         if self.is_witness:
             self.become_witness()
         if OPLOG_BYTES in self.member.marks:

@@ -17,6 +17,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.log.entry import SessionPart
+from psdb_store.log.retry_images import AFTER, BEFORE, RetryImages
+from psdb_store.log.segments import WITH_RETRY_IMAGES
 from psdb_store.records.change_set import ChangeSet
 from psdb_store.records.changes import Changes
 from psdb_store.records.collection import Collection
@@ -34,6 +36,7 @@ class WriteUnit(RowWriter):
 
     Attributes:
         effects: The encoded log effects of the writes so far.
+        images: The documents that belong to the result, if the statement is a `findAndModify`.
     """
 
     __slots__ = (
@@ -45,6 +48,7 @@ class WriteUnit(RowWriter):
         "_statements",
         "_writer",
         "effects",
+        "images",
     )
 
     def __init__(
@@ -61,6 +65,7 @@ class WriteUnit(RowWriter):
         self._open = True
         self._applied: list[Applied] = []
         self.effects: list[bytes] = []
+        self.images: RetryImages | None = None
         self._statements: dict[int, Document] = {}
 
     # -- effects -------------------------------------------------------------------------------
@@ -145,7 +150,13 @@ class WriteUnit(RowWriter):
             return self._writer.end
         session = None
         if lsid is not None and txn_number is not None:
-            session = SessionPart(lsid, txn_number, pack_statements(self._statements))
+            runs, images = pack_statements(self._statements), self.images
+            if images is not None and (
+                self._writer.entry_format < WITH_RETRY_IMAGES or not images.can_be_derived
+            ):
+                both = RetryImages((BEFORE, AFTER), images.unchanged)
+                runs, images = both.added_to(runs, self._applied), None
+            session = SessionPart(lsid, txn_number, runs, None, images)
         try:
             index = self._writer.append_write(
                 self._at, self.effects, self._applied, session, wall_ms, self._by

@@ -10,8 +10,8 @@ INCREMENT = {"update": {"$inc": {"n": 1}}}
 GET_OR_CREATE = {"update": {"$setOnInsert": {"n": 0, "text": TEXT}}, "upsert": True}
 
 
-def retryable(session, **command):
-    return command | {"lsid": {"id": Binary(session.to_bytes(16), 4)}, "txnNumber": Int64(1)}
+def retryable(session, number=1, **command):
+    return command | {"lsid": {"id": Binary(session.to_bytes(16), 4)}, "txnNumber": Int64(number)}
 
 
 def life_cycle(key=1, collection="c"):

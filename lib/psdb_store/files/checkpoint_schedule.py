@@ -77,7 +77,7 @@ class CheckpointSchedule:
             self.start()
 
     def note_superseded(self, size_bytes: int) -> None:
-        """Account for the change of a saved record, which may be far larger than its log entry."""
+        """Account for a changed record or a retry image, which may be far larger than its entry."""
         self._superseded_bytes += size_bytes
         if self._superseded_bytes >= 2 * self._log_bytes_max:
             self.start()

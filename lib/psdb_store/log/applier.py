@@ -46,6 +46,7 @@ from psdb_store.log.entry import parse_in_slices
 from psdb_store.log.history import entry_times, position_at
 from psdb_store.log.lines import line_hash
 from psdb_store.log.record_effects import changes_of
+from psdb_store.log.retry_images import RetryImages
 from psdb_store.log.segments import Position, entry_commit, entry_previous, is_catalog
 from psdb_store.log.spans import span_of
 from psdb_store.records.catalog import Catalog, attach_index
@@ -262,7 +263,10 @@ class Applier:
         if "lsid" in body:
             lsid = SessionId.from_json(body["lsid"])
             runs = read_runs(body["statements"])
-            before = self._sessions.note(lsid, body["txnNumber"], runs, body["wall"])
+            if has_images := "images" in body:
+                images = RetryImages.from_json(body["images"], self._catalog)
+                runs = images.added_to(runs, entry.applied)
+            before = self._sessions.note(lsid, body["txnNumber"], runs, body["wall"], has_images)
             entry.session = (lsid, before)
         return entry
 

@@ -1,9 +1,9 @@
 """The format of log entries, with their encoder and parser.
 
-There are six formats. Format 1 has no `v` field, format 2 adds the detail that change streams
+There are seven formats. Format 1 has no `v` field, format 2 adds the detail that change streams
 need, and format 3 adds prepared transactions. Format 4 adds `command`, and is written by servers
 that gossip the cluster time on every request. Format 5 needs the exact form for fewer documents.
-Format 6 adds `count` and `batch`.
+Format 6 adds `count` and `batch`, and format 7 `images`.
 Older formats remain readable, and are written while a member of the set supports nothing newer.
 
 After the checksum (see `lines` and `segments`) an entry has these fields, in this order:
@@ -14,12 +14,13 @@ After the checksum (see `lines` and `segments`) an entry has these fields, in th
 | `time` | cluster time, `{"$timestamp":{"t","i"}}`, strictly increasing |
 | `wall` | the leader's wall clock, in ms since 1970 |
 | `commit` | the leader's commit index when it created the entry |
-| `v` | 2 to 6; absent in format 1 |
+| `v` | 2 to 7; absent in format 1 |
 | `kind` | `noop`, `config`, `write`, `catalogue`; since format 3 `prepare`, `commit`, `abort` |
 | `by` | origin: a command name, `migration`, `rangeDeletion` or `ttl`; absent if internal |
 | `count`, `batch` | the number of effects, if several, and how many share a time; see `spans` |
 | `effects` | the list of changes, see below |
 | `lsid`, `txnNumber`, `statements` | retryable write: session, number, `[first, last, result]`s |
+| `images` | the versions of a document that complete the result; see `retry_images` |
 | `commitTime` | `commit` only: the commit timestamp, earlier than `time` if it was prepared |
 | `undecided` | time of the oldest earlier `prepare` that is still undecided, if any |
 | `command` | the client command that the entry continues; see `commands` |
@@ -45,7 +46,7 @@ In format 1 an update has either `o`, or `k` and `diff`, whichever is smaller, a
 from __future__ import annotations
 
 from functools import cache, lru_cache
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import orjson
 from bson.timestamp import Timestamp
@@ -60,6 +61,9 @@ from psdb_store.log.spans import Span
 from psdb_store.records.sessions import Run, read_runs, runs_json, unpack_runs
 
 declare_pure(__name__)
+
+if TYPE_CHECKING:
+    from psdb_store.log.retry_images import RetryImages
 
 _EFFECTS: Final = b'"effects":['
 _NEXT_EFFECT: Final = b'},{"op":"'
@@ -202,8 +206,13 @@ class LogEntry(Struct, frozen=True):
 
     @property
     def runs(self) -> list[Run]:
-        """The statement results of a retryable write, run-length encoded."""
+        """The statement results of a retryable write, run-length encoded, without `images`."""
         return read_runs(self.body.get("statements", []))
+
+    @property
+    def has_images(self) -> bool:
+        """Whether only the session's record has the whole result; see `retry_images`."""
+        return "images" in self.body
 
     @property
     def span(self) -> Span:
@@ -282,12 +291,14 @@ class SessionPart(Struct, frozen=True):
     Attributes:
         runs: The statement results.
         commit_time: The commit timestamp in a `commit` entry, otherwise None.
+        images: The documents that each member adds to the result.
     """
 
     lsid: SessionId
     txn_number: int
     runs: list[Run]
     commit_time: Timestamp | None = None
+    images: RetryImages | None = None
 
 
 _session_json: Final = lru_cache(maxsize=1024)(SessionId.json_bytes)
@@ -345,4 +356,6 @@ def entry_fields(
         if commit_time is None
         else b',"commitTime":{"$timestamp":{"t":%d,"i":%d}}' % (commit_time.time, commit_time.inc),
     )
+    if session.images is not None:
+        tail += b',"images":%b' % session.images.json_bytes()
     return [head, effects, tail]

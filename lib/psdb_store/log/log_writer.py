@@ -110,13 +110,17 @@ class LogWriter:
                 held += len(old.raw)
         if applied:  # the effects of a line that is not yet sealed count as held
             self._schedule.note_write(applied[0][0].ns, len(entry.line) + entry.held_bytes, held)
-        entry.held_bytes += held
-        self._state.versions.tail_bytes += held
         if session is not None:
+            runs, images = session.runs, session.images
+            if images is not None:
+                runs = images.added_to(runs, applied)
+                held += len(runs[0][2])
             before = self._state.sessions.note(
-                session.lsid, session.txn_number, session.runs, wall_ms
+                session.lsid, session.txn_number, runs, wall_ms, images is not None
             )
             entry.session = (session.lsid, before)
+        entry.held_bytes += held
+        self._state.versions.tail_bytes += held
         return entry.index
 
     def _batch_size(

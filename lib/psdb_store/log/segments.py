@@ -28,7 +28,7 @@ from psdb_base.offset_index import OffsetIndex
 from psdb_store.errors import StorageDamagedError, newer_format
 from psdb_store.log.lines import HASH_ZERO, PREFIX_BYTES, has_valid_checksum, line_hash, seal
 
-FORMAT: Final = 6
+FORMAT: Final = 7
 """The newest entry format; `entry` describes the differences."""
 WITH_PREPARED: Final = 3
 """The first entry format that supports prepared transactions."""
@@ -42,6 +42,8 @@ WITH_DOLLAR_NAMES: Final = 5
 """The first entry format whose plain documents may have `$` names, NaN and infinity."""
 WITH_SPANS: Final = 6
 """The first entry format whose effects have timestamps of their own; see `spans`."""
+WITH_RETRY_IMAGES: Final = 7
+"""The first entry format that has the field `images`; see `retry_images`."""
 NAME: Final = re.compile(r"\d{16}\.jsonl")
 ONLY_PADDING: Final = "the file ends in padding"
 

@@ -88,7 +88,8 @@ class TailEntry(Struct):
             if it modifies records.
         on_undo: Called instead of `on_commit` if the entry is undone.
         changes_catalog: Whether it changes collections or indexes.
-        held_bytes: Memory that its line does not show: superseded versions and unsealed effects.
+        held_bytes: Memory that its line does not show: superseded versions, retry images and
+            unsealed effects.
     """
 
     index: int

@@ -6,6 +6,7 @@ all but the smallest results, and a retry reads them back from the session file.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import compress, repeat
 from math import inf
 from operator import is_, sub
@@ -105,9 +106,16 @@ class SessionRecord(Struct, eq=False):
 
 
 class SessionTable:
-    """Session records by session id."""
+    """Session records by session id.
+
+    Attributes:
+        on_growth: Called with the bytes by which the unsaved retry images have grown. The size of
+            the log does not show them, and only a checkpoint can evict them.
+    """
 
     def __init__(self) -> None:
+        self.on_growth: Callable[[int], None] = lambda _: None
+        self._image_bytes: dict[SessionId, int] = {}
         self._records: dict[SessionId, SessionRecord] = {}
         self._unsaved: dict[SessionId, None] = {}
 
@@ -125,6 +133,7 @@ class SessionTable:
     def take_unsaved(self) -> list[SessionId]:
         """Return and reset the sessions that changed since the last call, for a checkpoint."""
         unsaved, self._unsaved = self._unsaved, {}
+        self._image_bytes.clear()
         return list(unsaved)
 
     def mark_unsaved(self, lsids: list[SessionId]) -> None:
@@ -132,13 +141,21 @@ class SessionTable:
         self._unsaved = dict.fromkeys(lsids) | self._unsaved
 
     def note(
-        self, lsid: SessionId, txn_number: int, runs: list[Run], wall_ms: int
+        self,
+        lsid: SessionId,
+        txn_number: int,
+        runs: list[Run],
+        wall_ms: int,
+        has_images: bool = False,
     ) -> SessionRecord | None:
         """Add an entry's statement results; return the session's previous record."""
         before = self._records.get(lsid)
         self._unsaved[lsid] = None
         earlier = before if before is not None and before.txn_number == txn_number else None
         self._records[lsid] = SessionRecord(txn_number, runs, wall_ms, earlier)
+        if has_images and (growth := len(runs[0][2]) - self._image_bytes.get(lsid, 0)) > 0:
+            self._image_bytes[lsid] = len(runs[0][2])
+            self.on_growth(growth)
         return before
 
     def put(self, lsid: SessionId, record: SessionRecord | None) -> None:

@@ -308,6 +308,9 @@ class FindAndModify(_Write):
         result, wants_new = self.result, source.get("new", False)
         if wants_new and result["n"]:  # the oplog shows which image was returned
             self.result = {**result, "new": True}
+        if self.is_retryable:
+            assert type(unit) is WriteUnit, "made by `append`"
+            unit.images = statement.retry_images(state.collection)
         return results.find_and_modify_reply(statement, result, wants_new=wants_new)
 
 

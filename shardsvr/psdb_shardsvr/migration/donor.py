@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_right
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import accumulate
 from typing import Any, Final, TypeAlias, TypeVar
@@ -381,6 +381,10 @@ class MigrationSource(SectionHolder):
             if copies or removed or sessions:
                 await self._send(copies, removed, sessions)
                 self.counts["catchup"] += len(copies) + len(removed)
+            # The log lacks retry images. If a session has moved on, no retry can ask for them.
+            lsids = [entry.lsid for entry in entries if entry.has_images and entry.lsid]
+            async for rows in session_parts(self.context.storage, dict.fromkeys(lsids)):
+                await self._send_one(sessions=rows)
             await self.op.yield_point(len(entries))
         await self._send_deferred()
         if _definition_of(part.collection) != self._definition:
@@ -418,7 +422,7 @@ class MigrationSource(SectionHolder):
             if entry.kind == "prepare":
                 continue  # its effects appear again in the commit entry
             lsid, number = entry.lsid, entry.txn_number
-            if lsid is not None and number is not None:
+            if lsid is not None and number is not None and not entry.has_images:
                 sessions.append((lsid, number, entry.runs))
             for effect in entry.effects:
                 if effect.uuid == uuid and effect.op in "iud":
@@ -456,8 +460,10 @@ def _definition_of(collection: Collection) -> bytes:
     return bson_codec.encode({"o": collection.stored_options, "i": secondary_indexes(collection)})
 
 
-async def session_parts(storage: Storage) -> AsyncIterator[list[Document]]:
-    """Yield the retryable-write records of all sessions in batches, each after it is committed.
+async def session_parts(
+    storage: Storage, only: Iterable[SessionId] | None = None
+) -> AsyncIterator[list[Document]]:
+    """Yield the retryable-write records of all or some sessions, in batches that are committed.
 
     The recipient keeps them even if the migration fails, and answers retries from them. Without the
     wait, it could acknowledge a write that was rolled back here.
@@ -465,7 +471,7 @@ async def session_parts(storage: Storage) -> AsyncIterator[list[Document]]:
     Each batch reads the current records, because their results may not fit in memory together.
     """
     engine = storage.engine
-    lsids = deque(engine.sessions.snapshot())
+    lsids = deque(engine.sessions.snapshot() if only is None else only)
     while lsids:
         rows, size = list[_SessionRow](), 0
         while lsids and len(rows) < _BATCH_DOCUMENTS:

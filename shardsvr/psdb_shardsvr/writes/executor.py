@@ -213,9 +213,9 @@ class StatementRun:
         count_result(self._request.node.operations.counters, result)
         self.results.append(result)
 
-    def _record(self, unit: Unit, at: int, result: Document) -> None:
-        if result["n"]:
-            self._writer.record(unit, (self._first + at,), result)
+    def _record(self, unit: Unit, at: int, statement: Statement, c: Collection) -> None:
+        if (result := statement.result)["n"]:
+            self._writer.record(unit, (self._first + at,), result, statement.retry_images(c))
 
     # -- without yields --------------------------------------------------------------------------
 
@@ -265,8 +265,8 @@ class StatementRun:
             if not shared.flush():
                 statement = failure = None
             results = [each.result for each in shared.done]
-            for at, result in enumerate(results if writer.retryable else (), len(self.results)):
-                self._record(unit, at, result)
+            for at, each in enumerate(shared.done if writer.retryable else (), len(self.results)):
+                self._record(unit, at, each, c)
             writer.commit(unit)
         for each, result in zip(shared.done, results, strict=True):
             each.charge()
@@ -336,7 +336,8 @@ class StatementRun:
                 return 0
             _UPDATING[first] = asyncio.Event()
         try:
-            batches, note = statement.batches(target, records), partial(self._note, statement)
+            batches = statement.batches(target, records)
+            note = partial(self._note, statement, target.collection)
             outcome = await store(self._writer, target, batches, resume, note)
         finally:
             if is_large:
@@ -367,10 +368,10 @@ class StatementRun:
             c = await self._collections.for_write(op, db, name)
             scope.check()
             target = statement.target(c, is_new=True)
-            batches, note = statement.batches(target, []), partial(self._note, statement)
+            batches, note = statement.batches(target, []), partial(self._note, statement, c)
             (await store(self._writer, target, batches, partial(resume, c), note)).raise_error()
 
-    def _note(self, statement: Statement, unit: Unit, outcome: Outcome) -> None:
+    def _note(self, statement: Statement, c: Collection, unit: Unit, outcome: Outcome) -> None:
         statement.note(outcome)
         if self._writer.retryable:
-            self._record(unit, len(self.results), statement.result)
+            self._record(unit, len(self.results), statement, c)

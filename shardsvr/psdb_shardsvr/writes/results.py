@@ -84,6 +84,10 @@ def _image(statement: Statement, result: Document, *, wants_new: bool) -> bytes 
         if wants_new and batch.raws[0]:
             return batch.raws[0]
         return batch.records[0].raw if batch.records else None
+    if batch is not None:
+        batch.decode()
+        before = batch.olds[0] if batch.olds else None
+        result = {"before": before, "after": batch.documents[0] if any(batch.raws) else before}
     if (document := result.get("after" if wants_new else "before")) is None:
         return None
     if projection is not None:

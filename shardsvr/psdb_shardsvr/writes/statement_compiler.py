@@ -27,6 +27,7 @@ from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.statements import CommandContext, Statement
 from psdb_shardsvr.writes.validation import Validators
+from psdb_store.log.retry_images import AFTER, BEFORE
 from psdb_store.records.collection import Collection
 
 _ARRAY_FILTERS_MAX: Final = 8
@@ -174,11 +175,11 @@ class StatementCompiler:
             statement = self.update(c, scope, source | {"u": args["update"]})
         if statement.sorter is not None and statement.sorter.needs_meta:
             check_available(statement.filter, statement.sorter, None)
+        statement.versions = (AFTER,) if args.get("new") else (BEFORE,)
         if spec := args.get("fields"):
             _add_projection(statement, spec, wants_new=args.get("new", False))
         if statement.upsert and parameterize_simple(statement.spec) is None:
             statement.check_filter()  # its errors are not those of the execution
-        statement.keeps_images = statement.keeps_images or self.command.is_retryable
         return statement
 
 
@@ -198,7 +199,9 @@ def _add_projection(statement: Statement, spec: Document, *, wants_new: bool) ->
         raise MongoError(
             Code.BAD_VALUE, "Cannot use a $meta sortKey projection in findAndModify commands."
         )
-    statement.projection, statement.keeps_images = projection, True
+    statement.projection = projection
+    if projection.needs_meta and wants_new:  # a score or a distance is that of the matched version
+        statement.versions = BEFORE, AFTER
     if chosen is not None:  # it may have expressions
         statement.needs_env = statement.may_be_slow = True
 

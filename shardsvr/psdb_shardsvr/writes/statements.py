@@ -40,6 +40,7 @@ from psdb_shardsvr.writes.update_codecs import try_pipeline_batch, try_update_ba
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit
+from psdb_store.log.retry_images import RetryImages
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, pieces_of
 from psdb_store.records.states import State
@@ -84,7 +85,7 @@ class Statement(Struct):
         needs_env: The update reads variables or the time.
         may_be_slow: One document could take long without a pause point, as under a pattern.
         projection: The `fields` of `findAndModify`.
-        keeps_images: The result has the document before and after the write.
+        versions: Those of its document that the reply of `findAndModify` needs; see `RetryImages`.
         evaluator: Computes the update, once the statement has had to wait.
         upserted: The document to insert if nothing matches, once it is known.
         pending: The matches that `run_now` has left.
@@ -109,7 +110,7 @@ class Statement(Struct):
     needs_env: bool = False
     may_be_slow: bool = False
     projection: Projection | None = None
-    keeps_images: bool = False
+    versions: tuple[str, ...] = ()
     evaluator: UpdateEvaluator | None = None
     upserted: Document | None = None
     pending: list[Record] | None = None
@@ -262,7 +263,7 @@ class Statement(Struct):
             assert update is not None
             return self._upsert_batch(target, update)
         if update is None:
-            olds = [record.peek()] if self.keeps_images else []
+            olds = [record.peek()] if self.projection is not None else []
             return Batch("delete", records=[record], olds=olds)
         if self.wide is not None:
             old = fields_of(record.raw, ["_id"]) if record.is_plain else record.peek()
@@ -348,7 +349,7 @@ class Statement(Struct):
 
     @property
     def result(self) -> Document:
-        """The result, in the form in which it is stored for retries."""
+        """The result, in the form in which it is logged for retries."""
         batch, matched = self.batch, self.matched
         if self.update is None:
             result = ONE if matched == 1 else {"n": matched}
@@ -358,14 +359,14 @@ class Statement(Struct):
             result = MODIFIED
         else:
             result = {"n": matched, "nModified": self.modified}
-        if batch is None or not (self.keeps_images or batch.leaves):
+        if batch is None or not batch.leaves:
             return result
-        batch.decode()
-        before = batch.olds[0] if batch.olds else None
-        if batch.leaves:  # only in a transaction, which stores no results
-            result = result | {LEAVING: batch.documents[0]}
-        if not self.keeps_images:
-            return result
-        if self.update is None:
-            return result | {"before": before}
-        return result | {"before": before, "after": batch.documents[0] if batch.raws[0] else before}
+        batch.decode()  # only in a transaction, which stores no results
+        return result | {LEAVING: batch.documents[0]}
+
+    def retry_images(self, c: Collection) -> RetryImages | None:
+        """Return what a retry needs besides the `result`, once the statement has run on `c`."""
+        if not self.versions or (batch := self.batch) is None:
+            return None
+        is_unchanged = self.update is not None and not batch.raws[0]
+        return RetryImages(self.versions, (c, batch.records[0]) if is_unchanged else None)

@@ -24,6 +24,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_store.engine import Engine, WriteUnit
+from psdb_store.log.retry_images import RetryImages
 from psdb_store.records.change_set import ChangeSet
 from psdb_store.records.collection import Collection, Record
 from psdb_store.records.rows import Rows
@@ -78,7 +79,13 @@ class Writer:
         """Return the reply field that lists the statements answered from the session's record."""
         return {}
 
-    def record(self, unit: Unit, indexes: Sequence[int], result: Document) -> None:
+    def record(
+        self,
+        unit: Unit,
+        indexes: Sequence[int],
+        result: Document,
+        images: RetryImages | None = None,
+    ) -> None:
         """Store the result of statements with their effects, if the write is retryable."""
 
     def is_first_attempt(self, end: int) -> bool:  # noqa: ARG002
@@ -161,7 +168,13 @@ class RetryableWriter(Writer):
     def retried(self) -> Document:
         return {"retriedStmtIds": list(self._retried)} if self._retried else {}
 
-    def record(self, unit: Unit, indexes: Sequence[int], result: Document) -> None:
+    def record(
+        self,
+        unit: Unit,
+        indexes: Sequence[int],
+        result: Document,
+        images: RetryImages | None = None,
+    ) -> None:
         assert type(unit) is WriteUnit, "made by `unit`"
         if self._request.args.get("new"):  # the oplog shows which image a findAndModify returned
             result = {**result, "new": True}
@@ -169,6 +182,7 @@ class RetryableWriter(Writer):
         if numbers is not None and indexes:
             self._number(indexes[-1])  # raises if there are too few
         unit.statements(indexes if numbers is None else map(numbers.__getitem__, indexes), result)
+        unit.images = images
         self._fresh = self._fresh or bool(indexes)
 
     def is_first_attempt(self, end: int) -> bool:

@@ -7,7 +7,7 @@ The release is extracted from the Git history, and runs with the current depende
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from datetime import datetime
 from functools import partial
 from itertools import count, pairwise
@@ -24,7 +24,8 @@ from psdb_base.version import PSDB_VERSION
 from psdb_store.options import StoreOptions
 from support.forking import PSDB
 from support.releases import RELEASES, checkout_of
-from support.servers import Server
+from support.retries import life_cycle
+from support.servers import RawClient, Server
 from support.waiting import wait_until
 from support.wire_kit import parse_exactly
 
@@ -70,6 +71,19 @@ def upgrade(member):
     member.start()
     wait_until(lambda: ask(member, "hello")["secondary"], "the member is a secondary")
     assert version_of(member) == PSDB_VERSION
+
+
+def step_up(member):
+    wait_until(lambda: ask(member, "replSetStepUp", check=False)["ok"], "the member is elected")
+    wait_until(lambda: is_primary(member), "it accepts writes")
+
+
+def write_and_retry(server, key):
+    """Run the `findAndModify` commands of one key, and retry those of all lower keys."""
+    retries = [pair for lower in range(1, key) for pair in reversed(life_cycle(lower, "retried"))]
+    with closing(RawClient(("127.0.0.1", server.port), 60)) as client:
+        for command, value in life_cycle(key, "retried") + retries:
+            assert client.command(command | {"$db": "shop"})["value"] == value
 
 
 @contextmanager
@@ -136,8 +150,14 @@ def test_a_rolling_upgrade_loses_no_write(release, version, tmp_path):
             for member in secondaries:
                 upgrade(member)
                 wait_for_more()
-            ask(primary, {"replSetStepDown": 60, "secondaryCatchUpPeriodSecs": 30})
+            write_and_retry(primary, 1)
+            ask(primary, {"replSetStepDown": 5, "secondaryCatchUpPeriodSecs": 5})
             wait_for_more()  # the old member now follows a new one
+            write_and_retry(next(filter(is_primary, members)), 2)
+            for key, member in enumerate((primary, secondaries[0]), 3):
+                step_up(member)
+                wait_for_more()
+                write_and_retry(member, key)
             assert status.collect(hosts[0], check=True)["writable"]
             if version == "0.3.0":
                 assert delay(primary) == 188
@@ -147,6 +167,7 @@ def test_a_rolling_upgrade_loses_no_write(release, version, tmp_path):
             wait_until(lambda: all(map(has_plain_references, members)), "the format changes")
             wait_until(lambda: delay(primary) is None, "the set accepts a delayed member")
             wait_for_more()
+            write_and_retry(next(filter(is_primary, members)), 5)
 
         assert db.items.count_documents({}) == DOCUMENTS + len(rounds)
         assert sum(item["k"] for item in db.items.find({"k": {"$gt": 0}})) == len(rounds)
@@ -212,6 +233,9 @@ def test_a_cluster_is_upgraded_under_writes_and_migrations(release, version, tmp
 
         if version == "0.3.0":
             assert indexes_on_b() == ["_id_", "t_1"]
+        admin.command("shardCollection", "shop.retried", key={"k": 1})
+        admin.command("moveChunk", "shop.retried", find={"k": 1}, to="b", _waitForDelete=True)
+        keys = count(1)
         with writing(db) as (rounds, wait_for_more):
             for server, shard in zip([*sets.values(), *routers], "babab", strict=True):
                 assert server.stop() == 0
@@ -222,6 +246,11 @@ def test_a_cluster_is_upgraded_under_writes_and_migrations(release, version, tmp
                 wait_until(
                     lambda move=move: admin.command(move, check=False)["ok"], "a chunk moves"
                 )
+                write_and_retry(routers[0], next(keys))
+                other = "a" if shard == "b" else "b"  # once from a new shard to an old one
+                move = {"moveChunk": "shop.retried", "find": {"k": 1}, "to": other}
+                admin.command(move, _waitForDelete=True)
+                write_and_retry(routers[0], next(keys))
                 db.items.create_index([("u", 1), (f"after{server.port}", 1)], name="passing")
                 db.items.drop_index("passing")
                 for token, following in pairwise(tokens):

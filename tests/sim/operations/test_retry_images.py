@@ -8,8 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from psdb_shardsvr.migration import donor
+from psdb_shardsvr.replication import log_format
+from psdb_store.log.segments import WITH_RETRY_IMAGES
 from sim.operations.scripted import DB, NS, A, B, scripted
-from support.retries import life_cycle
+from support.retries import GET_OR_CREATE, INCREMENT, TEXT, life_cycle, retryable
 
 
 async def write_all(cluster):
@@ -114,3 +116,83 @@ async def test_writes_during_a_migration(cluster, monkeypatch):
     written.set()
     await moving
     await retry_all(cluster)
+
+
+async def logged_bytes(cluster, command):
+    journal = cluster.primary(A).member.engine.journal
+    before = journal.end.index
+    await cluster.data(**command)
+    return sum(map(len, journal.recent(before, journal.end.index)))
+
+
+@scripted
+async def test_an_entry_holds_only_the_change(cluster):
+    await cluster.data(insert="c", documents=[{"_id": 1, "text": TEXT}])
+    changes = [INCREMENT, INCREMENT | {"new": True}, GET_OR_CREATE] * 4 + [{"remove": True}]
+    for number, change in enumerate(changes):  # repeated requests take the fast path
+        command = retryable(1, number, findAndModify="c", query={"_id": 1}, **change)
+        assert 0 < await logged_bytes(cluster, command) < 1000
+        assert (await cluster.data(**command))["value"]["text"] == TEXT
+
+
+@scripted
+async def test_an_older_format_has_the_images_in_the_log(cluster, monkeypatch):
+    monkeypatch.setattr(log_format, "upgrade", lambda _: None)
+    cluster.primary(A).member.engine.writer.entry_format = WITH_RETRY_IMAGES - 1
+    for command, _ in life_cycle():
+        assert await logged_bytes(cluster, command) > len(TEXT)
+    await retry_all(cluster)
+
+
+@scripted
+async def test_unusual_images_after_a_crash(cluster):
+    await cluster.data(create="capped", capped=True, size=100_000, max=1)
+    await cluster.data(insert="capped", documents=[{"_id": 0}])
+    await cluster.data(createIndexes="c", indexes=[{"key": {"t": "text"}, "name": "t"}])
+    large, exact = {"_id": 2, "pad": "x" * 2_000_000}, {"_id": 3, "v": {"a": 1, "$date": 1}}
+    await cluster.data(insert="c", documents=[{"_id": 1, "t": "old"}, large, exact, {"_id": 4}])
+    await cluster.primary(A).member.engine.checkpoint()
+    update = {"q": {"_id": 4}, "u": {"$set": {"n": 1}}}
+    opening = retryable(99, update="c", updates=[update], startTransaction=True, autocommit=False)
+    await cluster.data(**opening)
+    scored = {"update": {"$set": {"t": "new"}}, "fields": {"s": {"$meta": "textScore"}}}
+    cases = [
+        ("capped", {"_id": 1}, GET_OR_CREATE, {"_id": 1, "n": 0, "text": TEXT}),
+        ("c", {"$text": {"$search": "old"}}, scored, {"_id": 1, "t": "new", "s": 1.1}),
+        ("c", {"_id": 2}, GET_OR_CREATE, large),
+        ("c", {"_id": 2}, INCREMENT, large | {"n": 1}),
+        ("c", {"_id": 3}, INCREMENT, exact | {"n": 1}),
+        ("c", {"_id": 4}, GET_OR_CREATE, {"_id": 4}),
+    ]
+    for _ in range(2):
+        for session, (name, query, change, value) in enumerate(cases):
+            command = retryable(session, findAndModify=name, query=query, new=True, **change)
+            assert (await cluster.data(**command))["value"] == value
+        await crash(cluster, A)
+
+
+@scripted
+async def test_a_retry_cannot_ask_for_the_other_image(cluster):
+    await cluster.data(insert="c", documents=[{"_id": 1}])
+    for new, code in ((False, 40611), (True, 40612)):
+        command = retryable(code, findAndModify="c", **INCREMENT)
+        await cluster.data(**command, new=new)
+        assert (await cluster.reply(DB, **command, new=not new))["code"] == code
+
+
+@scripted
+async def test_the_images_of_many_sessions_start_a_checkpoint(cluster):
+    node = cluster.primary(A)
+    node.store_options = replace(
+        node.store_options, checkpoint_log_bytes=500_000, checkpoint_seconds=1000
+    )
+    await crash(cluster, A)
+    await cluster.data(insert="c", documents=[{"_id": 1, "text": "x" * 100_000}])
+    checkpointer = node.member.engine.checkpointer
+    count = checkpointer.count
+    for number in range(30):
+        await cluster.data(**retryable(0, number, findAndModify="c", **GET_OR_CREATE))
+    assert checkpointer.count == count
+    for session in range(1, 15):
+        await cluster.data(**retryable(session, findAndModify="c", **GET_OR_CREATE))
+    await cluster.until(lambda: checkpointer.count > count)

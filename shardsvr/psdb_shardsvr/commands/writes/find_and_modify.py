@@ -30,7 +30,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
         statement.check_filter()
     writer, wants_new = request.node.writers.for_request(request), args.get("new", False)
     if (earlier := writer.result(0)) is not None:
-        _check_retry(earlier, removes=statement.update is None)
+        _check_retry(earlier, removes=statement.update is None, wants_new=wants_new)
         (retried,) = writer.retried().get("retriedStmtIds", [None])
         return RawReply(
             find_and_modify_reply(statement, earlier, wants_new=wants_new, retried=retried)
@@ -48,7 +48,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     return RawReply(find_and_modify_reply(statement, statement.result, wants_new=wants_new))
 
 
-def _check_retry(earlier: Document, *, removes: bool) -> None:
+def _check_retry(earlier: Document, *, removes: bool, wants_new: bool) -> None:
     """Reject a retry whose transaction number belonged to another kind of write."""
     if not removes and "nModified" not in earlier:
         raise MongoError(
@@ -58,6 +58,14 @@ def _check_retry(earlier: Document, *, removes: bool) -> None:
         raise MongoError(
             Code.INCOMPLETE_TRANSACTION_HISTORY,
             "findAndModify retry request wants a document image, but the previous write has none",
+        )
+    if wants_new and "after" not in earlier:
+        raise MongoError(
+            40611, "findAndModify retry request wants the post-image, but the pre-image was stored"
+        )
+    if not wants_new and earlier["before"] is None and "upserted" not in earlier:
+        raise MongoError(
+            40612, "findAndModify retry request wants the pre-image, but the post-image was stored"
         )
 
 

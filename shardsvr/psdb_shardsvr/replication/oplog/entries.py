@@ -117,7 +117,8 @@ class Writes:
             for position, operation in enumerate(operations, start):
                 operation["stmtId"] = numbers[position]
             result = from_json(self._results[numbers[start]])
-            if result.get("before") is not None:  # of a `findAndModify`, which is never batched
+            is_find_and_modify = self._entry.has_images or "before" in result  # never batched
+            if is_find_and_modify and "upserted" not in result:
                 operations[0]["needsRetryImage"] = "postImage" if "new" in result else "preImage"
         elif numbers and start + len(effects) == self._count:
             operations[-1]["stmtId"] = numbers
