@@ -15,3 +15,13 @@ def test_a_mutable_flag_is_validated_listed_and_changed(db, flag):
     assert db.c.index_information()[name][flag] is True
     db.command("collMod", "c", index={"name": name, flag: False})
     assert flag not in db.c.index_information()[name]
+
+
+def test_preparing_a_unique_index_is_no_change(db):
+    name = db.c.create_index("i", unique=True)
+    change = {"name": name, "prepareUnique": True, "expireAfterSeconds": 133}
+    db.command("collMod", "c", index=change)
+    options = {"unique": True, "expireAfterSeconds": 133}
+    assert db.c.index_information()[name] == {"v": 2, "key": [("i", 1)], **options}
+    db.plain.create_index("i")
+    assert code_of(db.command, "collMod", "plain", index=change) == 72

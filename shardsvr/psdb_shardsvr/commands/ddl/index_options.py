@@ -56,6 +56,8 @@ async def modify_index(
     if collection.is_timeseries:
         _check_time_series(index, wanted)
     _check_expiry(index, wanted)
+    if index.unique and wanted.get("prepareUnique"):  # there is nothing to prepare
+        del wanted["prepareUnique"]
     _check_unique(index, wanted)
     if wanted.get("unique") and not index.unique:
         await _look_for_duplicates(request, collection, index)
@@ -93,8 +95,6 @@ def _reply_and_changes(index: Index, wanted: Document) -> tuple[Document, Docume
             reply["expireAfterSeconds_old"] = Int64(clamp_to_long(old))
         reply["expireAfterSeconds_new"] = Int64(new)
         changes["expireAfterSeconds"] = int(new)
-    if index.unique and wanted.get("prepareUnique"):  # there is nothing to prepare
-        wanted = {name: value for name, value in wanted.items() if name != "prepareUnique"}
     for name in MUTABLE_FLAGS:
         was = is_true(index.spec.get(name, False))
         if name in wanted and wanted[name] != was:
