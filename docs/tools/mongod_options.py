@@ -6,8 +6,9 @@ from collections.abc import Iterable
 from itertools import groupby
 from typing import Final
 
-from psdb.cli import mongodb_options, mongodb_parameters
+from psdb.cli import mongodb_options
 from psdb.cli.mongodb_options import Option
+from psdb_server import mongodb_parameters
 
 HEAD: Final = """# Options of `mongod`
 
@@ -18,9 +19,9 @@ generates this page.
 """
 OTHER_PARAMETERS: Final = """## Parameters
 
-[Server parameters](parameters.md) lists the implemented ones. `--setParameter` accepts the
-following with a notice. `*` stands for any text, `?` for one character, and `[…]` for one of the
-enclosed characters.
+[Server parameters](parameters.md) lists the implemented ones. `--setParameter` and the command
+`setParameter` accept the following with a notice. `*` stands for any text, `?` for one character,
+and `[…]` for one of the enclosed characters.
 """
 
 

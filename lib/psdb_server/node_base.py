@@ -80,6 +80,7 @@ class NodeBase:
         self.log = world.log.bind(component="COMMAND")
         self.options = options
         self.parameters = Parameters(settings_at_start(options))
+        self.parameters.on_change = self.parameter_changed
         self.clock = HybridClock(world.clock, self.parameters["maxAcceptableLogicalClockDriftSecs"])
         self.clock.advance(
             1 << 32

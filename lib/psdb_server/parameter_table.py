@@ -22,7 +22,7 @@ class Parameter(Struct, frozen=True):
         least: The inclusive lower bound.
         above: The exclusive lower bound.
         most: The inclusive upper bound. For a string, the maximum length in bytes.
-        idle: The reason why the parameter can safely have no effect, or "" if it has one.
+        idle: The reason why the parameter has no effect, which setting it reports, or "".
     """
 
     default: Any
@@ -35,7 +35,10 @@ class Parameter(Struct, frozen=True):
     idle: str = ""
 
 
+FIXED_MEMORY: Final = "PSDB's memory limits for stages and operators are fixed"
+OWN_PLANNER: Final = "it tunes MongoDB's query planner and execution engines"
 _DURABLE: Final = "acknowledged writes are already synced"
+_INDEX_MEMORY: Final = "index builds have no memory limit of their own"
 _NO_FTDC: Final = "no diagnostic data is collected"
 _NO_KEYS: Final = "cluster times are signed with the servers' key"
 _NO_LAG: Final = "writes wait for a majority, which bounds replication lag"
@@ -90,7 +93,12 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "ingressConnectionEstablishmentMaxQueueDepth": Parameter(0, "int", least=0),
     "ingressConnectionEstablishmentRateLimiterEnabled": Parameter(False, "bool"),
     "ingressConnectionEstablishmentRatePerSec": Parameter(2**31 - 1, "int", least=1),
+    "internalLookupStageIntermediateDocumentMaxSizeBytes": Parameter(
+        Int64(100 * 1024 * 1024), "long", above=0, idle=FIXED_MEMORY
+    ),
+    "internalQueryFrameworkControl": Parameter("trySbeRestricted", "framework", idle=OWN_PLANNER),
     "internalQueryMaxBlockingSortMemoryUsageBytes": Parameter(100 * 1024 * 1024, "int", least=0),
+    "internalQueryMaxPushBytes": Parameter(100 * 1024 * 1024, "int", above=0, idle=FIXED_MEMORY),
     "journalCommitInterval": Parameter(100, "int", least=1, most=500, idle=_DURABLE),
     "localLogicalSessionTimeoutMinutes": Parameter(30, "int", at_startup=False, at_runtime=False),
     "logComponentVerbosity": Parameter(VERBOSITY, "verbosity"),
@@ -102,6 +110,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
         Int64(AHEAD_SECONDS_MAX), "long", at_runtime=False, above=0
     ),
     "maxBlocksSizeMB": Parameter(-1, "int", least=-1),
+    "maxIndexBuildMemoryUsageMegabytes": Parameter(200.0, "double", idle=_INDEX_MEMORY),
     "maxSessions": Parameter(1_000_000, "int", at_runtime=False, least=1),
     "maxTimeMSForHedgedReads": Parameter(150, "int", least=0, idle=_ONE_COPY),
     "maxTransactionLockRequestTimeoutMillis": Parameter(5, "int"),
@@ -133,4 +142,4 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "userCacheInvalidationIntervalSecs": Parameter(30, "int", least=1, most=86_400),
     "writePeriodicNoops": Parameter(True, "bool"),
 }
-"""Sorted by name. A parameter that would change behavior but is not implemented is omitted."""
+"""Sorted by name. `mongodb_parameters` covers MongoDB's other parameters."""

@@ -16,6 +16,7 @@ from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import truthy
 from psdb_server.arguments.numbers import coerced, is_number
 from psdb_server.diagnostics import verbosity
+from psdb_server.mongodb_parameters import notice_for
 from psdb_server.optimizations import REMOVED, SWITCHES
 from psdb_server.parameter_table import PARAMETERS, Parameter
 
@@ -82,6 +83,14 @@ def _build_info_mode(name: str, value: Any, _old: Any) -> str:
             Code.BAD_VALUE,
             f"Invalid value for Server Parameter: '{name}' :: caused by :: Enumeration value "
             f"'{value}' for field '{name}' is not a valid value.",
+        )
+    return str(value)
+
+
+def _framework(name: str, value: Any, _old: Any) -> str:
+    if value not in ("forceClassicEngine", "trySbeEngine", "trySbeRestricted"):
+        raise MongoError(
+            Code.BAD_VALUE, f"Enumeration value '{value}' for field '{name}' is not a valid value."
         )
     return str(value)
 
@@ -153,6 +162,7 @@ KINDS: Final[dict[str, Callable[[str, Any, Any], Any]]] = {
     "build info mode": _build_info_mode,
     "cluster auth mode": _cluster_auth_mode,
     "double": _double,
+    "framework": _framework,
     "hedging": _hedging,
     "int": _int,
     "level": _level,
@@ -190,12 +200,14 @@ class Parameters:
 
     Attributes:
         followers: By name, the parameters of other nodes that receive a change too.
+        on_change: Called with the name of a parameter that has changed at run time.
         version: The version of MongoDB that clients see.
     """
 
     def __init__(self, initial: Document) -> None:
         self.version = mongodb_versions.LATEST
         self.followers: dict[str, list[Parameters]] = {}
+        self.on_change: Callable[[str], None] = lambda _: None
         self.values: Document = {name: row.default for name, row in PARAMETERS.items()}
         for name, value in initial.items():
             if name not in PARAMETERS:
@@ -223,6 +235,7 @@ class Parameters:
     def set(self, name: str, value: Any) -> Any:
         """Change a parameter at run time and return its old value."""
         old = self._set(name, value, "runtime")
+        self.on_change(name)
         for follower in self.followers.get(name, ()):
             follower.set(name, value)
         return old
@@ -257,9 +270,10 @@ def _row(name: str) -> Parameter:
 
 
 def check_names(names: list[str]) -> None:
-    """Raise InvalidOptions (72) for an unknown parameter name."""
+    """Raise InvalidOptions (72) for a name that is neither in the table nor ignored."""
     for name in names:
-        _row(name)
+        if not notice_for(name):
+            _row(name)
 
 
 def _check_bounds(name: str, row: Parameter, value: float) -> None:
@@ -282,7 +296,7 @@ def _from_text(name: str, value: Any) -> Any:
     if (
         row is None
         or type(value) is not str
-        or row.kind in ("build info mode", "hedging", "string")
+        or row.kind in ("build info mode", "framework", "hedging", "string")
     ):
         return value
     try:

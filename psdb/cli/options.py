@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Any, Final, NoReturn
 
-from psdb.cli import mongodb_options, mongodb_parameters, shell_options, tls_options
+from psdb.cli import mongodb_options, shell_options, tls_options
 from psdb.cli.config_file import expanded, flag_value
 from psdb.cli.config_reader import ConfigError
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
@@ -24,6 +24,7 @@ from psdb_base import libraries, mongodb_versions
 from psdb_base.documents.values import Document
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.version import PSDB_VERSION
+from psdb_server import mongodb_parameters
 
 _FLAG: Final = re.compile(r"--\w[\w-]*")
 

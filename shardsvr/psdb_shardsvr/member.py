@@ -322,6 +322,7 @@ class Member(Node):
         view.write_admission = WriteAdmission(view.replication, storage, self.fsync_lock)
         view._wire_statements()  # noqa: SLF001
         monitor = TtlMonitor(self.world, self.parameters, storage, view.write_admission)
+        monitor.rescheduled = self.ttl.rescheduled
         self.services.supervise("LocalTTLMonitor", monitor.run)
         return view
 

@@ -9,6 +9,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Reply, Request, bind
+from psdb_server.mongodb_parameters import notice_for
 from psdb_server.parameters import PARAMETERS, Parameter, check_names
 
 _OPTIONS: Final = FieldSet(
@@ -60,18 +61,23 @@ async def get_parameter(request: Request) -> Reply:
 
 
 async def set_parameter(request: Request) -> Reply:
-    """Change parameters at run time. `was` in the reply is the old value of the first one."""
+    """Change parameters at run time.
+
+    `was` in the reply is the old value of the first one, and `note` names those without effect.
+    """
     names = [name for name in request.body if name != "setParameter" and name not in GENERIC_FIELDS]
     if not names:
         raise MongoError(
             Code.INVALID_OPTIONS, "no option found to set, use help:true to see options "
         )
     check_names(names)
-    was = []
-    for name in names:
-        was.append(request.node.parameters.set(name, request.body[name]))
-        request.node.parameter_changed(name)
-    return {"was": was[0]}
+    node, values = request.node, request.body
+    was = {name: node.parameters.set(name, values[name]) for name in names if name in PARAMETERS}
+    reply: Document = {"was": was.get(names[0])}
+    if note := "; ".join(filter(None, map(notice_for, names))):
+        node.log.warning(7100080, "Ignoring a parameter", note=note)
+        reply["note"] = note
+    return reply
 
 
 COMMANDS = (bind("getParameter", get_parameter), bind("setParameter", set_parameter))

@@ -11,14 +11,15 @@ import pytest
 import yaml
 from pymongo import MongoClient
 
-from psdb.cli import mongodb_options, mongodb_parameters
+from psdb.cli import mongodb_options
 from psdb.cli.config_reader import ConfigError
 from psdb.cli.mongodb_options import BY_FLAG
-from psdb.cli.mongodb_parameters import reason_for
 from psdb.cli.options import build_parser, parse
 from psdb.container import command_lines
 from psdb.mongod.command_line import CommandLine, as_psdb
 from psdb_base.errors import MongoError
+from psdb_server import mongodb_parameters
+from psdb_server.mongodb_parameters import reason_for
 from psdb_server.parameters import PARAMETERS, Parameters
 from support.mongodb import Launcher, find_mongod
 
@@ -173,7 +174,8 @@ def test_parameters(mongod, capsys):
         mongod("--setParameter=authenticationMechanisms=SCRAM-SHA-256")
     assert "security setting" in capsys.readouterr().err
     for name in (name for name, row in PARAMETERS.items() if row.at_startup):
-        assert mongodb_parameters.remove_unimplemented({name: "1"}) == []
+        notices = mongodb_parameters.remove_unimplemented(kept := {name: "1"})
+        assert (kept, bool(notices)) == ({name: "1"}, bool(PARAMETERS[name].idle))
 
 
 @pytest.mark.external

@@ -5,7 +5,6 @@ from __future__ import annotations
 import datetime
 import time
 from pathlib import Path
-from typing import Any
 
 import pytest
 from pymongo import MongoClient
@@ -35,16 +34,18 @@ def test_expired_documents_are_deleted(tmp_path: Path) -> None:
         assert sorted(d["_id"] for d in collection.find({})) == ["new", "none", "text"]
 
 
-def test_a_new_monitor_interval_applies_immediately(member_client: Any, member_db: Any) -> None:
+@pytest.mark.parametrize("fixture", ["db", "member_db"])
+def test_a_new_monitor_interval_applies_immediately(request, fixture) -> None:
+    db = request.getfixturevalue(fixture)
     past = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
-    member_db.c.create_index("at", expireAfterSeconds=0)
-    member_db.c.insert_one({"at": past})
-    admin = member_client.admin
+    db.c.create_index("at", expireAfterSeconds=0)
+    db.c.insert_one({"at": past})
+    admin = db.client.admin
     # The monitor is in the middle of its pause of a minute.
     assert admin.command("setParameter", 1, ttlMonitorSleepSecs=1)["was"] == 60
     try:
         deadline = time.monotonic() + 30
-        while member_db.c.count_documents({}):
+        while db.c.count_documents({}):
             assert time.monotonic() < deadline
             time.sleep(0.05)
     finally:

@@ -1,7 +1,7 @@
 """MongoDB's server parameters that PSDB does not implement, in families.
 
-`psdb_server.parameter_table` has the implemented ones. No pattern here matches one of those that
-can be set at startup.
+A row of `parameter_table` takes precedence. No refused pattern matches one that can be set at
+startup. The same lists apply at startup and to `setParameter`.
 """
 
 from __future__ import annotations
@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from fnmatch import fnmatchcase
 from typing import Final
+
+from psdb_server.parameter_table import FIXED_MEMORY, OWN_PLANNER, PARAMETERS
 
 WITHOUT_EFFECT: Final = {
     "PSDB does not use WiredTiger": """
@@ -48,6 +50,13 @@ WITHOUT_EFFECT: Final = {
         ttlMonitor[BM]* ttlMonitorSubPass* planCacheSize authorizationManagerCacheSize
         *RenameAcrossDatabases* disableLogicalSessionCacheRefresh sessionMaxBatchSize KillSessions*
         clientCursorMonitor* AbortExpiredTransactions* *hutdownTimeoutMillisForSignaledShutdown""",
+    FIXED_MEMORY: """
+        internalQueryMax*Bytes internal*MaxMemoryBytes internal*IntermediateDocumentMaxSizeBytes
+        internalQueryFacet* internalQueryTopNAccumulatorBytes internalDocumentSourceLookupCache*""",
+    OWN_PLANNER: """
+        internalQueryCache* internalQueryPlan* internalQueryEnumeration* internalQueryExecYield*
+        internalQuerySlotBased* internalQueryCollectionMax* internalQueryMaxScansToExplode
+        internalDocumentSourceCursor*""",
     "only the owner can read PSDB's files": "honorSystemUmask",
 }
 """Maps a reason to the `fnmatch` patterns of the parameters that are accepted with a notice."""
@@ -87,8 +96,14 @@ def _matches(name: str, pattern: str) -> bool:
     return all(literal in name for literal in literals) and fnmatchcase(name, pattern)
 
 
+def notice_for(name: str) -> str:
+    """Return the notice for a parameter that is accepted without effect, or ""."""
+    reason = PARAMETERS[name].idle if name in PARAMETERS else reason_for(name, WITHOUT_EFFECT)
+    return reason and f"'{name}' has no effect: {reason}"
+
+
 def remove_unimplemented(parameters: dict[str, str]) -> list[str]:
-    """Remove the parameters without effect, and return their notices.
+    """Return the notices for the parameters without effect, and remove those without a row.
 
     Raises ValueError for a refused parameter.
     """
@@ -96,7 +111,8 @@ def remove_unimplemented(parameters: dict[str, str]) -> list[str]:
     for name in list(parameters):
         if reason := reason_for(name, REFUSED):
             raise ValueError(f"the parameter '{name}' is not supported: {reason}")
-        if reason := reason_for(name, WITHOUT_EFFECT):
-            del parameters[name]
-            notices.append(f"'{name}' has no effect: {reason}")
+        if notice := notice_for(name):
+            notices.append(notice)
+            if name not in PARAMETERS:
+                del parameters[name]
     return notices
