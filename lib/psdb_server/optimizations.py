@@ -38,7 +38,7 @@ OPTIMIZATIONS: Final[dict[Name, str]] = {
     "bulkInsert": "Checks, indexes and logs the documents of an insert together",
     "fastPath": "Serves a repeated request without parsing it",
     "keptColumns": "Keeps the cached columns of the fields that an update leaves unchanged",
-    "oplogShortcuts": "Caches the last entry of the oplog, and skips operations that no one reads",
+    "oplogShortcuts": "Caches the oplog's count and last entry, and skips unread operations",
     "plainMerges": "Merges the shards' results by their sort keys, without decoding the rest",
     "preparedStatements": "Reuses the plan and the compiled parts of a statement's shape",
     "statementBatches": "Runs consecutive statements in one write unit",

@@ -54,6 +54,7 @@ from psdb_store.records import record
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 from psdb_store.startup import Recovered, recover
+from psdb_store.totals import Totals
 from psdb_store.transactions.created_collections import CollectionCreator
 from psdb_store.transactions.quota import StagingQuota
 from psdb_store.transactions.registry import OpenTransactions
@@ -128,6 +129,7 @@ class Engine:
         space = FileSpace(world.disk, dbpath, self.record_cache)
         self.blocks = BlockUpkeep(world, space, self.catalog, recovered.pager)
         self.blocks.may_write = self._may_write_derived
+        self.totals = Totals(self.catalog, self.blocks.wants_blocks)
         self._tasks = BackgroundTasks(world)
         self.checkpointer = Checkpointer(
             self.blocks, options, recovered, self.schedule, self.raft_log, self.log_reader,
@@ -614,6 +616,7 @@ class Engine:
         self.check_not_damaged()
         try:
             await self.checkpointer.run(is_closing=self.is_closed)
+            self.totals.note_checkpoint()
             self.log.debug(1, 7100011, "Checkpoint completed", index=self.commit_index)
         except OSError as error:
             failure = disk_failure(error, "a checkpoint")
@@ -640,7 +643,7 @@ class Engine:
     def stats(self) -> Document:
         """Return the metrics for `serverStatus`. Sizes are in bytes."""
         return {
-            **statistics.sizes(self.catalog, self.record_cache),
+            **statistics.sizes(self.totals, self.record_cache),
             "log": statistics.log(self.journal, self.versions, self.commit_index, self.writer.term),
             "checkpoint": {
                 "index": Int64(self.checkpointer.position.index),

@@ -2,51 +2,48 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_store.log.journal import Journal
 from psdb_store.pages.tables import PagedRecords
-from psdb_store.records.catalog import Catalog
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import MvccStore
 from psdb_store.records.record_cache import RECORD_BYTES, RecordCache
+
+if TYPE_CHECKING:
+    from psdb_store.totals import Totals
 
 _NEW_FILE_BYTES: Final = 4096
 """One block of a file system, which MongoDB also reports for a new collection."""
 
 
-def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
+def sizes(totals: Totals, record_cache: RecordCache) -> Document:
     """Return the data, index and cache sizes."""
-    collections = catalog.all()
-    documents = sum(c.count for c in collections)
-    data_bytes = sum(c.data_size_bytes for c in collections)
-    index_bytes = sum(c.index_size_bytes for c in collections)
-    unpaged_index_bytes = sum(c.index_size_bytes for c in collections if c.pages is None)
-    tables = [c.records for c in collections]
-    objects = sum(len(one.loaded if type(one) is PagedRecords else one) for one in tables)
+    totals.refresh()
+    total, large = totals.sizes, totals.large
+    loaded = [len(c.records.loaded) for c in large if type(c.records) is PagedRecords]
+    objects = total.unpaged_documents + sum(loaded)
     budget = record_cache.budget
     used = {name: cache.used_bytes for name, cache in budget.caches.items()}
-    record_bytes = data_bytes - record_cache.evicted_bytes
+    record_bytes = total.data_bytes - record_cache.evicted_bytes
     return {
-        "collections": len(collections),
-        "documents": Int64(documents),
-        "dataSize": Int64(data_bytes),
-        "storageSize": Int64(sum(storage_size(c) for c in collections)),
-        "blocksSize": Int64(sum(map(blocks_size, collections))),
-        "indexSize": Int64(index_bytes),
+        "collections": len(totals),
+        "documents": Int64(total.documents),
+        "dataSize": Int64(total.data_bytes),
+        "storageSize": Int64(total.storage_bytes),
+        "blocksSize": Int64(sum(map(blocks_size, large))),
+        "indexSize": Int64(total.index_bytes),
         "cache": {
             "maxBytes": Int64(budget.bytes_max),
             "usedBytes": Int64(budget.used_bytes),
             "recordBytes": Int64(record_bytes),
             "unsavedRecordBytes": Int64(record_bytes - record_cache.resident_bytes),
             "recordOverheadBytes": Int64(objects * RECORD_BYTES),
-            "indexBytes": Int64(record_cache.pages.size_bytes + unpaged_index_bytes),
-            "columnBytes": Int64(
-                sum(c.column_cache.size_bytes for c in collections if c.column_cache)
-            ),
+            "indexBytes": Int64(record_cache.pages.size_bytes + total.unpaged_index_bytes),
+            "columnBytes": Int64(used.get("columns", 0)),
             "searchBytes": Int64(used.get("search", 0)),
             "decodedBytes": Int64(used.get("decoded", 0)),
             "statementBytes": Int64(used.get("statements", 0)),
@@ -55,7 +52,7 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
             "recordsReadBack": Int64(record_cache.reads),
             "recordsReadFromJson": Int64(record_cache.conversions),
             "recordsEvicted": Int64(record_cache.evictions),
-            "pagedCollections": sum(c.pages is not None for c in collections),
+            "pagedCollections": total.paged_collections,
             "pagesRead": Int64(record_cache.pages.reads),
         },
     }

@@ -69,9 +69,9 @@ class BlockUpkeep:
 
     def files(self) -> list[tuple[Collection, DataFile]]:
         """Return the collections that should have blocks, and their data files."""
-        return [(c, c.data) for c in self.catalog.all() if c.data and self._wants_blocks(c)]
+        return [(c, c.data) for c in self.catalog.all() if c.data and self.wants_blocks(c)]
 
-    def _wants_blocks(self, c: Collection) -> bool:
+    def wants_blocks(self, c: Collection) -> bool:
         is_large = c.pages is not None or self._pager.load_cost(c.count, c.data_size_bytes) > 1
         return is_large and not c.dropped and c.data is not None and not c.data.is_damaged
 
@@ -123,7 +123,7 @@ class BlockUpkeep:
     def writer_for_copy(self, c: Collection, copy: DataFile) -> BlockWriter | None:
         """Return the writer for a compacted file, if the present file has blocks to copy."""
         assert c.data is not None
-        if not self._wants_blocks(c) or not c.data.cached_file.blocks.is_complete:
+        if not self.wants_blocks(c) or not c.data.cached_file.blocks.is_complete:
             return None
         return self._writer(copy.cached_file.blocks, 2 * (c.data.size - c.data.garbage_bytes))
 
@@ -138,7 +138,7 @@ class BlockUpkeep:
             return
         blocks = data.cached_file.blocks
         blocks.saved_bytes = data.size
-        if not self._wants_blocks(c) or blocks.is_complete:
+        if not self.wants_blocks(c) or blocks.is_complete:
             return
         self._has_work.set()
         if start is None:

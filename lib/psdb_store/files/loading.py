@@ -234,5 +234,6 @@ def _garbage_bytes(row: dict[str, Any], entry: dict[str, Any]) -> int:
 def _set_sizes(c: Collection, row: dict[str, Any]) -> None:
     """Account for the records of a paged collection, none of which is in memory."""
     assert c.data is not None
-    c.count = c.data.cached_file.evicted_count = row["count"]
-    c.data_size_bytes = c.data.cached_file.evicted_bytes = row.get("dataSize", 0)
+    c.count, c.data_size_bytes = row["count"], row.get("dataSize", 0)
+    file = c.data.cached_file  # a failed attempt to load it may have counted some
+    file.note_evicted(c.data_size_bytes - file.evicted_bytes, c.count - file.evicted_count)

@@ -84,6 +84,7 @@ class Segment(Struct):
         size: Size in bytes, including the header.
         marks: A sparse index from log index to file offset.
         format: The highest entry format that the segment may contain.
+        counted: A committed index, and the number of oplog documents in the segment up to there.
     """
 
     name: str
@@ -93,6 +94,7 @@ class Segment(Struct):
     size: int = 0
     marks: OffsetIndex = field(default_factory=OffsetIndex)
     format: int = 1
+    counted: tuple[int, int] | None = None
 
     @property
     def next_mark(self) -> int:

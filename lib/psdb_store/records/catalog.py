@@ -49,6 +49,7 @@ class Catalog:
         by_name: Collections by database name, then by collection name.
         by_uuid: Collections by the 16 bytes of their UUID.
         discarded: The paths of dropped collections' files, which the next checkpoint removes.
+        resized: The namespaces that have changed since `Totals.refresh`.
         history: The collections that namespaces used to refer to.
         on_search_change: Called with a collection that has search indexes when their definitions
             change or it is dropped.
@@ -60,6 +61,7 @@ class Catalog:
         self.by_uuid: dict[bytes, Collection] = {}
         self.discarded: list[str] = []
         self.budget: MemoryBudget | None = None
+        self.resized: dict[str, None] = {}
         self.history = history
         self.on_search_change: Callable[[Collection], None] = lambda _: None
 
@@ -68,11 +70,13 @@ class Catalog:
         return [c for of_db in self.by_name.values() for c in of_db.values() if not c.virtual]
 
     def add(self, c: Collection) -> None:
-        c.budget = self.budget
+        c.budget, c.resized = self.budget, self.resized
+        c.note_resized()
         self.by_name.setdefault(c.db, {})[c.name] = c
         self.by_uuid[bytes(c.uuid)] = c
 
     def _remove(self, c: Collection) -> None:
+        c.note_resized()
         of_db = self.by_name[c.db]
         del of_db[c.name]
         if not of_db:
@@ -95,6 +99,7 @@ class Catalog:
         c = self.by_uuid.get(bytes(change.get("uuid", uuid)))
         if c is None or change.get("search"):
             return
+        c.note_resized()
         c.changed_at = at or self.history.now
         if verb in ("create", "renameCollection"):
             c.named_at = c.changed_at

@@ -265,6 +265,7 @@ class Changes:
         if ids is not None and ids.index is id_index and id_index.needs_updates:
             c.id_index = None  # so that the collection does not maintain it entry by entry
             ids.publish()
+        c.note_resized()
         first = None
         try:
             for rows, id_keys in self._parts:

@@ -94,6 +94,7 @@ class Collection:
         intents: The write intents of open transactions; None if there are none.
         column_cache: The columns that scans have read, or None. Every change notifies it.
         budget: The memory budget of its engine, once it is in the catalog.
+        resized: `Catalog.resized`, once it is in the catalog.
         scans: Number of collection scans, maintained by the planner.
         tailable_scans: Number of tailable cursors opened, which `scans` omits.
         usage: The server's usage statistics. Reset by a rename.
@@ -126,6 +127,7 @@ class Collection:
         self.data_size_bytes = 0
         self.column_cache: ColumnCache | None = None
         self.budget: MemoryBudget | None = None
+        self.resized: dict[str, None] = {}
         self.rewrite = False
         self.scans = self.tailable_scans = 0
         self.next_rid = 1
@@ -198,6 +200,10 @@ class Collection:
     def index_size_bytes(self) -> int:
         """Estimated size of the indexes."""
         return sum(index.size_bytes for index in self.indexes.values())
+
+    def note_resized(self) -> None:
+        """Have its sizes measured again for `psdb_store.totals`."""
+        self.resized[self.ns] = None
 
     async def until_free(self) -> None:
         """Wait until it is not busy."""
@@ -586,6 +592,7 @@ class Collection:
         self.column_cache = self.statement_cache = None  # they may refer to the old tables
         records.gone.update([rid for rid, unsaved in self.dirty.items() if unsaved is None])
         self.reorder(())
+        self.note_resized()
         if self.id_index is not None:
             self.id_index.share_tree(ids, ids.tree)
         self._page_indexes()
@@ -597,6 +604,7 @@ class Collection:
     def replace_tree(self, index: Index, tree: BTree | PagedTree) -> None:
         """Give an index a tree from `new_tree`. The collection may have been paged since."""
         index.replace(tree)
+        self.note_resized()
         if self._paged_tree is not None:
             index.page_out(self._paged_tree)
 

@@ -424,6 +424,7 @@ def undo_effects(applied: list[Applied]) -> None:
 def _undo_record(
     c: Collection, new: Record | None, old: Record | None, id_key: bytes = b""
 ) -> None:
+    c.note_resized()
     if new is None:
         assert old is not None
         c.undo_delete(old, id_key or c.id_key_of(old))

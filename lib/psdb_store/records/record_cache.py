@@ -61,6 +61,7 @@ class RecordCache:
         uses_blocks: Returns whether reads may use blocks.
         conversions: Number of records read back from JSON.
         resident_bytes, resident_count: BSON size and number of the checkpointed records in memory.
+        evicted_bytes, records: The same of those that are currently evicted.
         reads: Number of records read back.
         evictions: Number of records evicted.
     """
@@ -74,6 +75,7 @@ class RecordCache:
         self.pages = PageCache(bytes_max, self.budget.update)
         self.on_superseded: Callable[[int], object] = int
         self.resident_bytes = self.resident_count = 0
+        self.evicted_bytes = self.records = 0
         self.on_blocks_lost: Callable[[str, str], None] = lambda _path, _reason: None
         self.uses_blocks: Callable[[], bool] = lambda: True
         self.blocks: dict[BlockFile, dict[int, bytes]] = {}
@@ -84,16 +86,6 @@ class RecordCache:
         self._files: dict[str, DiskFile] = {}
         self.budget.add("pages", self.pages)
         self.budget.add("records", self)
-
-    @property
-    def records(self) -> int:
-        """Number of records that are currently evicted."""
-        return sum(cached_file.evicted_count for cached_file in self._cached_files.values())
-
-    @property
-    def evicted_bytes(self) -> int:
-        """Total BSON size of the evicted records."""
-        return sum(cached_file.evicted_bytes for cached_file in self._cached_files.values())
 
     @property
     def used_bytes(self) -> int:
@@ -148,6 +140,8 @@ class RecordCache:
         if self._cached_files.pop(id(cached_file), None) is not None:
             self.resident_bytes -= cached_file.resident_bytes
             self.resident_count -= cached_file.resident_count
+            self.evicted_bytes -= cached_file.evicted_bytes
+            self.records -= cached_file.evicted_count
 
     def file(self, path: str) -> DiskFile:
         """Return an open handle for a data file or its blocks, from a small LRU cache."""
@@ -276,8 +270,7 @@ class CachedFile:
                 del record.raw
                 record.__class__ = EvictedRecord
                 rids.append(record.rid)
-        self.evicted_count += len(rids)
-        self.evicted_bytes += size
+        self.note_evicted(size, len(rids))
         self._cache.evictions += len(rids)
         self._account(-size, -len(rids))
         if self.on_evicted is not None:
@@ -298,6 +291,14 @@ class CachedFile:
         self.close()
         self.blocks.close()
         self._cache.close_file(self.path)
+
+    def note_evicted(self, size_bytes: int, count: int) -> None:
+        """Account for records that have left memory, or with negative numbers, have returned."""
+        self.evicted_bytes += size_bytes
+        self.evicted_count += count
+        if not self._dropped:
+            self._cache.evicted_bytes += size_bytes
+            self._cache.records += count
 
     def note_lines(self, rids: list[int], entries: list[int]) -> None:
         """Enter the lines that a checkpoint appends, which it does even after a drop or damage."""
@@ -460,8 +461,7 @@ class CachedFile:
 
     def _note_resident(self, records: list[Record], total: int) -> None:
         self._resident += records
-        self.evicted_count -= len(records)
-        self.evicted_bytes -= total
+        self.note_evicted(-total, -len(records))
         self._account(total, len(records))
 
 

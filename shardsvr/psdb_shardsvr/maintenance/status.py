@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from bson.int64 import Int64
 
@@ -13,10 +13,10 @@ from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.maintenance.ttl import TtlMonitor
 from psdb_store.engine import Engine
 
-if TYPE_CHECKING:
-    from psdb_store.records.collection import Collection
-
-_INTERNAL: Final = ("admin", "config", "local")
+_KINDS: Final = (
+    "collections", "capped", "clustered", "timeseries", "views", "internalCollections",
+    "internalViews",
+)  # fmt: skip
 
 
 def sections(
@@ -34,9 +34,10 @@ def sections(
     applied = {} if repl is None else engine.state.applier.effects
     ttl = {"deletedDocuments": Int64(monitor.deleted), "passes": Int64(monitor.passes)}
     major, minor = compatibility.version_of(engine, version).split(".")
+    stats = engine.stats()  # which refreshes the totals
     return {
         **({} if repl is None else {"repl": repl}),
-        "catalogStats": _catalog(engine.catalog.all()),
+        "catalogStats": {kind: engine.totals.kinds[kind] for kind in _KINDS},
         "featureCompatibilityVersion": {
             "major": int(major),
             "minor": int(minor),
@@ -61,26 +62,10 @@ def sections(
             "persistent": True,
             "backupCursorOpen": False,
             "durability": durability,
-            **engine.stats(),
+            **stats,
         },
         "transactions": transactions,
         "ttl": ttl,
-    }
-
-
-def _catalog(collections: list[Collection]) -> Document:
-    """Count user collections by kind, and internal collections."""
-    internal = [c for c in collections if c.db in _INTERNAL or c.name.startswith("system.")]
-    inside = {id(c) for c in internal}
-    own = [c for c in collections if id(c) not in inside]
-    return {
-        "collections": sum(not c.is_view and not c.is_timeseries for c in own),
-        "capped": sum(c.is_capped for c in own),
-        "clustered": sum(c.is_clustered for c in own),
-        "timeseries": sum(c.is_timeseries for c in own),
-        "views": sum(c.is_view for c in own),
-        "internalCollections": sum(not c.is_view for c in internal),
-        "internalViews": sum(c.is_view for c in internal),
     }
 
 

@@ -171,6 +171,28 @@ class LogScan:
         return min(self._end, await engine.log_reader.index_before(self._high) + 1)
 
 
+@pausable
+async def count_documents(engine: Engine, version: Version, op: Operation) -> int:
+    """Count the oplog's documents, reading only the entries that no earlier call has counted."""
+    segments, end = list(engine.journal.segments), engine.options.oplog_end or engine.commit_index
+    lasts = [min(end, segment.before.index) for segment in segments[1:]] + [end]
+    total, unpin = 0, engine.log_reader.pin(engine.journal.first_index - 1)
+    try:
+        for segment, last in zip(segments, lasts, strict=True):
+            after, count = segment.counted or (segment.before.index, 0)
+            while after < last:
+                limit = min(YIELD_DOCUMENTS, last - after)
+                lines = await engine.log_reader.read_lines(after, limit, YIELD_BYTES)
+                count += sum([EntryView(line, version).count() for line in lines])
+                after += len(lines)
+                segment.counted = after, count
+                await op.yield_point()
+            total += count
+    finally:
+        unpin()
+    return total
+
+
 class OplogSource:
     """A cursor source that reads the oplog forward or backward."""
 

@@ -437,11 +437,11 @@ async def list_databases(request: Request[Member]) -> Reply:
         # MongoDB creates both with the replica set; here their collections appear on first use.
         names |= {"config", "local"}
     for name in sorted(names):
-        collections = member.collections.of_database(request.op, name)
-        size = sum(storage_size(collection) for collection in collections)
-        empty = name != "local" and not any(collection.count for collection in collections)
         row: Document = {"name": name}
         if not args.get("nameOnly"):
+            collections = member.collections.of_database(request.op, name)
+            size = sum(storage_size(collection) for collection in collections)
+            empty = name != "local" and not any(collection.count for collection in collections)
             row |= {"sizeOnDisk": Int64(size), "empty": empty}
         if is_chosen(row) and may_list_database(request, name):
             rows.append(row)

@@ -31,7 +31,7 @@ from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.column_source import ColumnSource
 from psdb_shardsvr.planning.distinct_values import values_at
 from psdb_shardsvr.planning.nodes import reads_index_keys
-from psdb_shardsvr.reads import buckets
+from psdb_shardsvr.reads import buckets, oplog
 from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.read_plan import ReadPlan
@@ -80,9 +80,15 @@ async def count(request: Request[Member]) -> Reply:
     if collection is None:
         compile_filter(args.get("query", {}), request.node.contexts.of(request).compiling(None))
         return {"n": 0}
-    if collection.is_view or is_log(collection):
+    is_whole_log = is_log(collection) and not any(map(args.get, ("collation", "hint", "query")))
+    if is_whole_log and not limit and request.op.optimizations.attempts("oplogShortcuts"):
+        member = request.node
+        total = await oplog.count_documents(member.engine, member.parameters.version, request.op)
+    elif collection.is_view or is_log(collection):
         return await _on_view(request, collection)
-    total = await _count_matching(query_plan(request, collection).open(), limit and skip + limit)
+    else:
+        plan = query_plan(request, collection).open()
+        total = await _count_matching(plan, limit and skip + limit)
     total = max(0, total - skip)
     if limit:
         total = min(total, limit)

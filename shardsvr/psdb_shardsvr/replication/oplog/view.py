@@ -16,7 +16,7 @@ from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import BYTES_PER_STEP, declare_pure, pace
 from psdb_shardsvr.replication.oplog import entries
 from psdb_store.log.entry import LogEntry, parse_head, parse_last_effect
-from psdb_store.log.segments import is_catalog
+from psdb_store.log.segments import WITH_SPANS, entry_format, is_catalog
 from psdb_store.log.spans import FITTING_BYTES, span_of
 
 declare_pure(__name__)
@@ -53,6 +53,13 @@ class EntryView:
             yield from sorted(self._converted(), reverse=True)[1:]
         else:
             yield from self._converted()
+
+    def count(self) -> int:
+        """Return the number of documents. Only unusual entries are converted for that."""
+        line = self.line
+        if self._span.effects == 1 and entry_format(line) >= WITH_SPANS and not is_catalog(line):
+            return 1
+        return len(list(self.times(backwards=False)))
 
     def header(self, time: int) -> Document:
         """Return a document without its operations if it is an `applyOps`, and otherwise whole."""
