@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import argparse
+import json
 import tempfile
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import deployments
 from pymongo import MongoClient
 from pymongo.database import Database
+
+from psdb_base.version import PSDB_VERSION
 
 
 class Side(NamedTuple):
@@ -38,7 +42,8 @@ class Workload(NamedTuple):
     measure: Callable[[list[Side], Any], tuple[float, float, str]]
 
 
-def compare(topology: str, workload: Workload, mongod: Path, only: str) -> None:
+@contextmanager
+def both(topology: str, mongod: Path) -> Iterator[list[Side]]:
     with (
         tempfile.TemporaryDirectory() as directory,
         deployments.psdb(topology, Path(directory, "psdb")) as psdb,
@@ -46,7 +51,28 @@ def compare(topology: str, workload: Workload, mongod: Path, only: str) -> None:
         MongoClient(psdb.uri) as ours,
         MongoClient(mongodb.uri) as theirs,
     ):
-        sides = [Side(psdb, ours.bench), Side(mongodb, theirs.bench)]
+        yield [Side(psdb, ours.bench), Side(mongodb, theirs.bench)]
+
+
+def record(
+    description: str, name: str, measure: Callable[[list[Side]], dict[str, list[float]]]
+) -> None:
+    """Print rows of figures for one-member replica sets, and save them with `--publish`."""
+    parser = argparse.ArgumentParser(description=description, epilog=measure.__doc__)
+    parser.add_argument("--mongod", type=Path, help="a release build of MongoDB 7.0")
+    parser.add_argument("--publish", action="store_true")
+    options = parser.parse_args()
+    with both("single", options.mongod or deployments.find_mongod()) as sides:
+        rows = {title: [round(one, 2) for one in row] for title, row in measure(sides).items()}
+    for title, row in rows.items():
+        print(f"{title:45}", *(f"{one:8.2f}" for one in row))
+    if options.publish:
+        text = json.dumps(rows | {"psdbVersion": PSDB_VERSION}, indent=1)
+        (Path(__file__).parent / f"results/{name}.json").write_text(text + "\n")
+
+
+def compare(topology: str, workload: Workload, mongod: Path, only: str) -> None:
+    with both(topology, mongod) as sides:
         for side in sides:
             workload.load(side.db)
         print(f"\n| {topology} | CPU, ms: PSDB | MongoDB | Ratio |\n|---|--:|--:|--:|")

@@ -56,9 +56,11 @@ def page() -> str:
         *_measured(_footprint, "footprint"),
         *_measured(_memory, "memory"),
         *_measured(_documents, "documents"),
+        *_measured(_small_changes, "small_changes"),
         *_measured(_clickbench, "clickbench"),
         *_measured(_large, "large"),
         *_measured(_maintenance, "maintenance"),
+        *_measured(_polling, "polling"),
     ]
     return join(blocks)
 
@@ -114,6 +116,46 @@ def _documents(results: Results) -> list[str]:
         "to JSON."
     )
     return ["## Kinds of document", method, table(("Work", *results["Load"]), rows)]
+
+
+def _small_changes(results: Results) -> list[str]:
+    rows = [
+        [title, *(f"{one:.1f}" for one in (ms, their_ms, ms / their_ms, kb, their_kb))]
+        for title, (ms, kb, their_ms, their_kb) in results.items()
+    ]
+    method = (
+        "`bench/small_changes.py` changes a document of 77 kB, which has an array of 1,000 "
+        "subdocuments, with a driver's default settings. The figures are medians of the server's "
+        "CPU time and of the log's growth for one request, beside MongoDB 7.0.34."
+    )
+    causes = (
+        "In the last five rows, the journal gets the whole array or document: a diff cannot "
+        "express that elements have moved, and a pre-image is part of its entry. Most of the time "
+        "goes to converting each ObjectId and date between BSON, Python and JSON."
+    )
+    head = ("Request", "CPU, ms", "MongoDB", "Ratio", "Log, kB", "MongoDB")
+    return ["## Small changes to a large document", method, table(head, rows), causes]
+
+
+def _polling(results: Results) -> list[str]:
+    rows = [
+        [title, *(f"{ms:.1f}" if ms else "" for ms in (*row[::2], row[-1]))]
+        for title, row in results.items()
+    ]
+    method = (
+        "`bench/polling.py` sends the requests that the dashboard, health checks and exporters "
+        "repeat. A one-member replica set starts with 300 small collections and one of 10,000 "
+        "documents. That one then grows tenfold, as does its part of the log, and finally the "
+        "number of collections does. The figures are milliseconds of server CPU time, with "
+        "MongoDB 7.0.34 at the last size."
+    )
+    growth = (
+        "`top` and `listDatabases` grow with their replies. The `count` of the oplog is exact, so "
+        "it reads the entries that it has not counted since startup; `collStats` reads none. "
+        "`bench/README.md` lists the periodic tasks."
+    )
+    head = ("Request", "At first", "100,000 documents", "3,000 collections", "MongoDB")
+    return ["## Monitoring", method, table(head, rows), growth]
 
 
 def _clickbench(results: Results) -> list[str]:
