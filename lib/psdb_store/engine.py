@@ -157,8 +157,7 @@ class Engine:
         )  # fmt: skip
         self.release_lock = release_lock
         self._join_budget()
-        state.on_applied = self.schedule.note_entry
-        self.record_cache.on_superseded = state.sessions.on_growth = self.schedule.note_superseded
+        self._report_to_schedule()
         if self.is_witness:
             self.become_witness()
         if OPLOG_BYTES in self.member.marks:
@@ -173,6 +172,11 @@ class Engine:
         """Make this empty store a witness for good."""
         self.member.marks[WITNESS] = self.state.applier.skips_effects = True
         self.log_reader.witnessed_after = 0
+
+    def _report_to_schedule(self) -> None:
+        """Tell the checkpoint schedule of the memory that only a checkpoint can free."""
+        self.state.on_applied = self.schedule.note_entry
+        self.record_cache.on_superseded = self.sessions.on_growth = self.schedule.note_superseded
 
     def _join_budget(self) -> None:
         """Add to the budget what startup does not use: fixed memory and process-wide caches."""

@@ -5,16 +5,20 @@ from __future__ import annotations
 from typing import Final, TypeAlias
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.dependencies import META
+from psdb_query.projection import Projection
 from psdb_query.stages.encoding import encode_result
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_server.dispatch.replies import document_elements, write_error
+from psdb_server.prepared.field_lists import has_only_fields
 from psdb_shardsvr.reads.metadata import match_meta
 from psdb_shardsvr.writes.shard_key_change import LEAVING
 from psdb_shardsvr.writes.statements import Statement
+from psdb_store.records.record import narrowed
 
 Result: TypeAlias = Document | MongoError
 _FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
@@ -80,11 +84,14 @@ def find_and_modify_reply(
 def _image(statement: Statement, result: Document, *, wants_new: bool) -> bytes | None:
     """Return the BSON of the version that `findAndModify` returns, if there is one."""
     batch, projection = statement.batch, statement.projection
-    if batch is not None and projection is None:
-        if wants_new and batch.raws[0]:
-            return batch.raws[0]
-        return batch.records[0].raw if batch.records else None
     if batch is not None:
+        old = batch.records[0].raw if batch.records else None
+        raw = (batch.raws[0] or old) if wants_new else old
+        if raw is None or projection is None:
+            return raw
+        if batch.fields is not None and (fields := _projected_fields(projection)) is not None:
+            (raw,) = narrowed([raw], fields, is_plain=False)  # the update did not decode it either
+            return encode_result(projection.apply(bson_codec.decode(raw), {}))
         batch.decode()
         before = batch.olds[0] if batch.olds else None
         result = {"before": before, "after": batch.documents[0] if any(batch.raws) else before}
@@ -96,3 +103,11 @@ def _image(statement: Statement, result: Document, *, wants_new: bool) -> bytes 
             env = {**env, META: match_meta(statement.collection, statement.filter, env, matched)}
         document = projection.apply(document, env)
     return encode_result(document)
+
+
+@pausable
+def _projected_fields(projection: Projection) -> list[str] | None:
+    """Return the top-level fields of a projection that only includes fields, or else None."""
+    if projection.paths is None or not has_only_fields(projection.spec):
+        return None
+    return sorted({path.partition(".")[0] for path in projection.paths})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import product
 
 import pytest
 from msgspec.structs import replace
@@ -196,3 +197,15 @@ async def test_the_images_of_many_sessions_start_a_checkpoint(cluster):
     for session in range(1, 15):
         await cluster.data(**retryable(session, findAndModify="c", **GET_OR_CREATE))
     await cluster.until(lambda: checkpointer.count > count)
+
+
+@scripted
+async def test_a_projection_of_a_large_document_equals_that_of_its_retry(cluster):
+    document = {"z": {"a": 1, "b": 2}, "list": [{"i": i} for i in range(2000)], "n": 0}
+    projections = [{"n": 1, "z.b": 1}, {"_id": 0, "n": 1}, {"list": 0}, {"m": "$n"}, {"_id": 1}]
+    for key, (fields, new) in enumerate(product(projections, (False, True))):
+        await cluster.data(insert="c", documents=[{"_id": key} | document])
+        options = {"query": {"_id": key}, "fields": fields, "new": new} | INCREMENT
+        command = retryable(key, findAndModify="c", **options)
+        first, again = await cluster.data(**command), await cluster.data(**command)
+        assert list(first["value"].items()) == list(again["value"].items())
