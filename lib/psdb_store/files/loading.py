@@ -203,6 +203,7 @@ class Loader:
                     index.note_paths(paths)
                 index.fill(entries)
             documents.clear()
+        await _fill_zone_map(c)
         c.data.cached_file.make_evictable(list(records.values()))
 
     async def _rebuild(
@@ -219,8 +220,22 @@ class Loader:
         for done in refill(c, c.secondary, YIELD_DOCUMENTS, with_ids=True):
             report(int(first_pass + (c.count - first_pass) * done))
             await yield_point()
+        await _fill_zone_map(c)
         if (root := self._pager.capture(c)) is not None:
             await self._pager.save(c, root, row)
+
+
+async def _fill_zone_map(c: Collection) -> None:
+    if c.zone_map is None:
+        return
+    for rids in c.rid_slices(None, YIELD_DOCUMENTS):
+        if (plain := c.peek_plain(rids)) is None:
+            c.warm(records := c.get_all(rids))
+        else:  # these stay out of the cache
+            records = [Record(rid, raw, 0) for rid, raw in zip(*plain, strict=True)]
+        for record in records:
+            c.zone_map.changed(record.rid, record)
+        await yield_point()
 
 
 def _garbage_bytes(row: dict[str, Any], entry: dict[str, Any]) -> int:

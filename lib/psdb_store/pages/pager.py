@@ -130,6 +130,9 @@ class Pager:
         self._attach(c, store, root.trees[0], root.trees[1:])
         for index, multikey in zip(c.secondary, root.multikey, strict=True):
             index.multikey_state = multikey
+        if c.zone_map is not None:
+            assert root.zone_map is not None
+            c.zone_map.size, c.zone_map.zones = root.zone_map.size, root.zone_map.zones
         self._roots[bytes(c.uuid)] = name, posixpath.basename(file.path)
         return True
 
@@ -142,6 +145,8 @@ class Pager:
         c.data.cached_file.directory = Directory(store, dict.fromkeys(numbers, Page()))
         ids, *trees = (Outline.lost(c.count) for _ in (c.ids, *c.secondary))
         self._attach(c, store, ids, trees)
+        if c.zone_map is not None:
+            c.zone_map.set_unbounded(c.next_rid)
 
     def _store(self, c: Collection, file: PageFile | None = None) -> PageStore:
         new_file = partial(
@@ -238,6 +243,7 @@ class Pager:
             return None
         multikey = [index.multikey_state for index in indexes]
         root = Root(trees, multikey, c.data.cached_file.directory.pages)
+        root.zone_map = c.zone_map and c.zone_map.latest()
         c.pages.begin_snapshot(sum([page.size for page in root.pages]))
         return root
 

@@ -26,6 +26,7 @@ from psdb_store.indexes.index import Multikey
 from psdb_store.pages.page_files import LOCATION, PageFile, PageFiles
 from psdb_store.pages.store import Page
 from psdb_store.pages.tree import Outline
+from psdb_store.records.zone_map import ZoneMap
 from psdb_world.ports import Disk
 
 DIRECTORY: Final = f"{derived.DIRECTORY}/collections"
@@ -41,12 +42,14 @@ class Root(Struct):
         multikey: For each secondary index.
         directory: The pages of the record directory, by number.
         tail: The `tail_checksum` of the data file.
+        zone_map: That of a time series.
     """
 
     trees: list[Outline]
     multikey: list[Multikey]
     directory: dict[int, Page]
     tail: int = 0
+    zone_map: ZoneMap | None = None
 
     @property
     def pages(self) -> list[Page]:
@@ -69,6 +72,7 @@ class _StoredRoot(Struct, array_like=True):
     multikey: list[Multikey]
     numbers: list[int]
     locations: bytes
+    zone_map: ZoneMap | None = None
 
 
 def root_name(row: dict[str, Any]) -> str:
@@ -118,7 +122,9 @@ def encode_root(root: Root, file: PageFile) -> bytes:
     name, numbers = posixpath.basename(file.path), list(root.directory)
     locations = _locations(root.directory.values())
     return msgpack.encode(
-        _StoredRoot(name, file.size, root.tail, trees, root.multikey, numbers, locations)
+        _StoredRoot(
+            name, file.size, root.tail, trees, root.multikey, numbers, locations, root.zone_map
+        )
     )
 
 
@@ -180,4 +186,4 @@ def read_root(
         for t in root.trees
     ]
     directory = dict(zip(root.numbers, _pages(file, root.locations), strict=True))
-    return Root(trees, root.multikey, directory, root.tail), file
+    return Root(trees, root.multikey, directory, root.tail, root.zone_map), file

@@ -36,6 +36,7 @@ from psdb_store.pages.tables import PagedRecords, TreeIds, id_entries
 from psdb_store.pages.tree import PagedTree
 from psdb_store.records.record import DOCUMENT_CACHE, Record
 from psdb_store.records.record_mask import RecordMask
+from psdb_store.records.zone_map import ZONE_RECORDS, ZoneMap
 
 if TYPE_CHECKING:
     from psdb_store.columns.cache import ColumnCache
@@ -93,6 +94,7 @@ class Collection:
         rewrite: Forces the next checkpoint to compact the data file.
         intents: The write intents of open transactions; None if there are none.
         column_cache: The columns that scans have read, or None. Every change notifies it.
+        zone_map: The ranges of time of its records, if it is a time series.
         budget: The memory budget of its engine, once it is in the catalog.
         resized: `Catalog.resized`, once it is in the catalog.
         scans: Number of collection scans, maintained by the planner.
@@ -114,6 +116,10 @@ class Collection:
         self.observers: tuple[Observer, ...] = ()
         self.collation = collation
         self.is_timeseries = "timeseries" in options
+        self.zone_map: ZoneMap | None = None
+        if self.is_timeseries:
+            self.zone_map = ZoneMap(options["timeseries"]["timeField"], ZONE_RECORDS)
+            self.observers = (self.zone_map.changed,)
         self.is_clustered = "clusteredIndex" in options
         self.indexes: dict[str, Index] = {}
         self.building: dict[str, Index] = {}
@@ -442,6 +448,8 @@ class Collection:
         if self.column_cache is not None:
             self.column_cache.changed(record.rid)
         self.dirty[record.rid] = line or record
+        if self.zone_map is not None:
+            self.zone_map.changed(record.rid, None)
         for observer in self.observers:
             observer(record.rid, record)
         self.data_size_bytes += len(record.raw) - len(old.raw)
@@ -510,6 +518,8 @@ class Collection:
         if (tombstone := self.tombstones.pop(rid, None)) is not None:
             if tombstone[1].is_decoded:
                 DOCUMENT_CACHE.discard(tombstone[1])
+            if self.zone_map is not None:
+                self.zone_map.purge(rid, self.tombstones.keys())
             self._stale += 1
             if self._stale > _ORDER_SLACK and self._stale * 2 > len(self._order):
                 if self.pages is None:

@@ -17,8 +17,10 @@ from typing import Final
 from bson.datetime_ms import DatetimeMS
 
 from psdb_base.collection_definitions import INTERNAL_DATABASES
+from psdb_base.documents import order
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import yield_point
+from psdb_query.bounds.ranges import PREFIX_END
 from psdb_server.parameters import Parameters
 from psdb_shardsvr.catalog.settings import WRITE_BLOCK, Settings
 from psdb_shardsvr.catalog.timeseries import last_expired_ms
@@ -123,30 +125,28 @@ class TtlMonitor:
             await self._sweep_measurements(collection, float(seconds))
 
     async def _sweep_measurements(self, collection: Collection, seconds: float) -> None:
-        """Delete expired measurements by a full scan, since they are not stored in time order."""
-        name = collection.options["timeseries"]["timeField"]
-        horizon = last_expired_ms(collection, seconds, self._now_ms(collection))
-        after: int | None = None
-        while True:
-            while collection.busy is not None:
-                await collection.busy.wait()
+        """Delete expired measurements, reading only the zones that may have one."""
+        zone_map = collection.zone_map
+        assert zone_map is not None
+        horizon_ms = last_expired_ms(collection, seconds, self._now_ms(collection))
+        horizon = order.key(DatetimeMS(horizon_ms))
+        for first in zone_map.expiring(horizon):
+            await collection.until_free()
             if not self._may_delete(collection) or collection.dropped:
                 return
-            records = collection.scan(after, UNIT_DOCUMENTS)
-            if not records:
-                return
-            after = records[-1].rid
-            unit = self._storage.engine.unit("ttl")
+            rids = range(first, first + zone_map.size)
+            collection.warm(records := collection.read_all(rids))
+            unit, kept = self._storage.engine.unit("ttl"), []
             for record in records:
-                time = record.peek().get(name)
-                if (
-                    type(time) is DatetimeMS
-                    and int(time) <= horizon
-                    and not self._is_orphan(collection, record)
-                ):
+                time = zone_map.time_of(record) or PREFIX_END
+                if time > horizon or self._is_orphan(collection, record):
+                    kept.append(time)
+                else:
                     unit.delete(collection, record)
                     self.deleted += 1
             unit.commit()
+            if kept:
+                zone_map.advance(first, min(kept))
             await yield_point()
 
     async def _sweep_index(
