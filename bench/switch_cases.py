@@ -7,6 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
+from bson import DatetimeMS
 from pymongo import UpdateOne
 from pymongo.database import Database
 
@@ -70,6 +71,10 @@ def load(db: Database) -> None:
         db.many.insert_many(row | {"five": row["_id"] % 5} for row in _rows(MANY_DOCUMENTS))
         db.many.create_index("k")
         db.many.create_index(["five", "v"])
+        db.create_collection("series", timeseries={"timeField": "t", "metaField": "m"})
+        db.series.insert_many(
+            {"t": DatetimeMS(n), "m": {"g": n % GROUPS}, "v": n} for n in range(MANY_DOCUMENTS)
+        )
         db.wide.insert_many(row | {f"f{n}": n for n in range(100)} for row in _rows(GROUPS))
     db.large.create_index("k")
     db.large.create_index(["g", "v"])
@@ -258,6 +263,24 @@ CASES = {
         "Join 400 of 60,000 documents", match(k={"$lt": 8}), join("small", "g", "_id"), on="many"
     ),
     "sortedGroupScan": pipeline("First of each sorted group", sort(g=1, v=1), FIRST),
+    "seriesEnds": pipeline(
+        "Last of each series in 60,000 measurements",
+        sort(m=1, t=-1),
+        {"$group": {"_id": "$m", "v": {"$first": "$v"}}},
+        on="series",
+    ),
+    "seriesScan": pipeline(
+        "Sum one series of 60,000 measurements after a restart",
+        match(**{"m.g": 7}),
+        total(),
+        on="series",
+    )._replace(cold=True),
+    "zoneMap": pipeline(
+        "Sum the last 1,000 of 60,000 measurements",
+        match(t={"$gte": DatetimeMS(MANY_DOCUMENTS - 1000)}),
+        total(),
+        on="series",
+    ),
     "deferredFilter": pipeline(
         "Filter by a loop over an array",
         {

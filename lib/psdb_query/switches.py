@@ -39,6 +39,9 @@ QUERY_OPTIMIZATIONS: Final = {
     "filterPushdown": "Applies a leading `$match` in the query plan",
     "sortedGroupScan": "Reads only the ends of each group in the index that provides a `$sort`",
     "deferredFilter": "Leaves the expressions of a collection scan to the `$match` stage",
+    "seriesEnds": "Reads only the ends of each series, for a `$group` or a top-k sort on time",
+    "seriesScan": "Decides the conditions on metadata once for each series of a time series",
+    "zoneMap": "Skips the zones of a time series whose times cannot be in the result",
     # The planner
     "idLookup": "Finds a document by its `_id` without comparing plans",
     "indexScans": "Considers indexes that neither a hint nor an operator requires",

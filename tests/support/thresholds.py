@@ -265,6 +265,15 @@ _BY_MODULE = {
         "_WORK_MIN": FEW,
     },
     "psdb_shardsvr.planning.stages.scanning": {"_RESIDUAL_DOCUMENTS_MIN": FEW, "_CHUNK_MIN": FEW},
+    "psdb_shardsvr.planning.series": {"_CHUNK_MAX": FEW, "_CHUNK_MIN": FEW},
+    "psdb_shardsvr.planning.zones": {"_GAP_ZONES_MIN": FEW, "_SEARCHED_SHARE": (1, 2)},
+    "psdb_shardsvr.reads.series_scans": {
+        "_DOCUMENTS_MIN": FEW,
+        "_SCANNED_PER_FETCH": FEW,
+        "_SCANNED_PER_SERIES": FEW,
+        "_SORTED_PER_SERIES": (1, 2),
+    },
+    "psdb_store.records.zone_map": {"ZONE_RECORDS": SEVERAL},
     "psdb_shardsvr.reads.projector": {
         "_BYTES_MAX": SIZES,
         "_DOTTED_BYTES_MIN": SIZES,

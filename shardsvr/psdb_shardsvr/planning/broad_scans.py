@@ -56,7 +56,7 @@ def _is_broad(query: Query, plan: nodes.Node) -> bool:
         return False
     if (most := entries_of(query, plan, probes=False)) < _ENTRIES_MIN:
         return False
-    least = max(_ENTRIES_MIN, _scan_cost(query))
+    least = max(_ENTRIES_MIN, scan_cost(query))
     return most >= least and entries_of(query, plan, probes=True) >= least
 
 
@@ -80,7 +80,7 @@ def _may_scan(query: Query) -> bool:
     return is_enabled and may_scan_columns(query) and sees_latest(query.state)
 
 
-def _scan_cost(query: Query) -> float:
+def scan_cost(query: Query) -> float:
     """Return the cost of the column scan, in fetches."""
     collection, cached = query.collection, 0
     if (cache := collection.column_cache) is not None:

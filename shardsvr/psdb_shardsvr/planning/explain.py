@@ -136,7 +136,7 @@ def add_shard_filter(document: Document) -> None:
 
 
 def _with_shard_filter(stage: Document) -> Document:
-    if stage["stage"] in ("COLLSCAN", "FETCH"):
+    if stage["stage"] in ("COLLSCAN", "FETCH", "SERIES_SCAN"):
         shared = {name: value for name, value in stage.items() if name in _COMMON_FIELDS}
         inner = {name: value for name, value in stage.items() if name != "isCached"}
         if "nReturned" in stage:

@@ -117,10 +117,11 @@ class Eof(Node, Struct, frozen=True):
 
 
 class CollectionScan(Node, Struct, frozen=True):
-    """A full collection scan."""
+    """A scan of a whole collection, or forward through the record ids in `spans`."""
 
     filter: tree.Node | None
     reverse: bool = False
+    spans: tuple[range, ...] | None = None
     stage = "COLLSCAN"
 
     @pausable
@@ -131,8 +132,10 @@ class CollectionScan(Node, Struct, frozen=True):
     def open(self, query: Query) -> Stage:
         note_scan(query)
         if not self.reverse and may_scan_columns(query):
-            return ColumnScan(query, _selector(query))
-        return scanning.CollectionScan(query.state, _selector(query), reverse=self.reverse)
+            return ColumnScan(query, _selector(query), self.spans)
+        return scanning.CollectionScan(
+            query.state, _selector(query), self.spans, reverse=self.reverse
+        )
 
 
 class IdLookup(Node, Struct, frozen=True):

@@ -3,6 +3,7 @@
 The first rule of `_RULES` that is switched on and returns a plan wins, and each of `_REFINEMENTS`
 may then replace that plan. A rule may leave any part of a pipeline's selection to the stages, so
 without rules the collection is scanned. A command has no stages: the planner gets all of its read.
+Finally, `series_scans` may narrow the scan of any plan.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from psdb_shardsvr.reads import group_scans
 from psdb_shardsvr.reads.geo_near import plan_nearest_first
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.read_plan import ReadPlan
+from psdb_shardsvr.reads.series_scans import narrowed
 from psdb_shardsvr.reads.source import Source
 from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
@@ -56,10 +58,10 @@ def plan_read(source: Source, read: Read) -> ReadPlan:
         if not (is_command and needs_stages) and name not in context.disabled:
             if (plan := rule(source, read)) is not None:
                 context.note_use(name)
-                return plan if plan.access is None else _refined(plan)
+                return plan if plan.access is None else narrowed(_refined(plan), _later_page)
     if is_command:
         access = source.plan(read, sort=read.sort, skip=read.skip, limit=read.limit, **read.options)
-        return ReadPlan(source, read, access, 0)
+        return narrowed(ReadPlan(source, read, access, 0), _later_page)
     return _push_filter(source, read) if read.filter and read.filter.text else _scan(source, read)
 
 

@@ -28,7 +28,7 @@ def may_read_keys(source: Source, read: Read) -> bool:
     indexes = source.state.indexes.values()
     if path is not None:
         return any(path in index.key_pattern for index in indexes)
-    if (needs := _needs_of(read)) is None:
+    if (needs := needs_of(read)) is None:
         return False
     return bool(_distinct_path(source, read)) or any(_sort_of(index, *needs) for index in indexes)
 
@@ -64,7 +64,7 @@ def _holds_all(index: Index, path: str) -> bool:
 @pausable
 def with_group_scan(plan: ReadPlan) -> ReadPlan | None:
     """Make a plan that provides the leading `$sort` skip what the next `$group` does not need."""
-    needs = None if plan.read.sort is None else _needs_of(plan.read)
+    needs = None if plan.read.sort is None else needs_of(plan.read)
     scan = None if needs is None or needs[1] is not None else _group_scan(plan.planned, needs[0])
     return None if scan is None else replace(plan, access=Plan(plan.planned.query, scan))
 
@@ -72,7 +72,7 @@ def with_group_scan(plan: ReadPlan) -> ReadPlan | None:
 @pausable
 def plan_unsorted_group(source: Source, read: Read) -> ReadPlan | None:
     """Plan a group scan for a `$group` without a `$sort`, if an index answers the whole filter."""
-    needs = _needs_of(read) if read.sort is None else None
+    needs = needs_of(read) if read.sort is None else None
     if needs is None or (read.filter is not None and read.filter.text is not None):
         return None
     for index in ready_indexes(source.state.collection):
@@ -94,13 +94,13 @@ def _group_of(read: Read) -> GroupStage | None:
 
 
 @pausable
-def _needs_of(read: Read) -> tuple[GroupEnds, Sorter | None] | None:
+def needs_of(read: Read) -> tuple[GroupEnds, Sorter | None] | None:
     """Return what that `$group` needs of each group, and in which order of its own."""
     if (stage := _group_of(read)) is None:
         return None
     parts = [part for part in stage.key.expressions if not part.is_constant]
     paths = tuple(part.path for part in parts if part.path is not None)
-    if len(paths) < len(parts) or any(map(_may_be_positional, paths)):
+    if len(paths) < len(parts) or any(map(may_be_positional, paths)):
         return None
     if len(paths) == 1 < len(stage.key.expressions):
         return None  # beside a constant, null and a missing field are different keys
@@ -120,7 +120,7 @@ def _needs_of(read: Read) -> tuple[GroupEnds, Sorter | None] | None:
     return GroupEnds(paths, max(counts[False], 1), counts[True]), next(iter(sorters.values()), None)
 
 
-def _may_be_positional(path: str) -> bool:
+def may_be_positional(path: str) -> bool:
     return any(array_index(part) is not None for part in path.split("."))
 
 
@@ -128,7 +128,7 @@ def _sort_of(index: Index, ends: GroupEnds, within: Sorter | None) -> dict[str, 
     """Return a sort by the group key and then by `within` that an index may provide."""
     own = [] if within is None else [part for part in within.parts if part.path not in ends.paths]
     wanted = {*ends.paths, *(part.path for part in own)}
-    if not wanted or not wanted <= index.key_pattern.keys() or any(map(_may_be_positional, wanted)):
+    if not wanted or not wanted <= index.key_pattern.keys() or any(map(may_be_positional, wanted)):
         return None
     if index.kind != "btree" or index.multikey or (index.unique and wanted == {*ends.paths}):
         return None

@@ -69,10 +69,10 @@ def measure(script, sharded, costly=inf):
             for answer, cost in run_measured(send, [step], totals):
                 used = [key[1] for key in cost if key[0] == "uses"]
                 for name in used if cost["documents"] > costly else ():
-                    _disable(deployment, [name])
+                    disable(deployment, [name])
                     ((_, other),) = run_measured(send, [step], totals)
                     cost["without", name] = other["documents"]
-                    _disable(deployment, [])
+                    disable(deployment, [])
                 rows.append((answer, cost))
         return rows
 
@@ -81,7 +81,7 @@ def _query_nodes(deployment):
     return {*deployment.primaries, deployment.entry.node}
 
 
-def _disable(deployment, names):
+def disable(deployment, names):
     for node in _query_nodes(deployment):
         node.parameters.set("disabledOptimizations", names)
 

@@ -7,6 +7,7 @@ is another checkout in the same placement, which must not have done much less wo
 `--subject`, such a checkout is tested instead of this one.
 
 Some seeds also read skewed data, on which no optimization may multiply the documents examined.
+Others also read time series, whose results must keep even their order; see `series`.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 
-from parity.reads import scripts
+from parity.reads import scripts, series
 from parity.reads.migrations import MovingSender
 from parity.reads.queries import UNORDERED, SelectiveQuery
 from parity.reads.scenarios import SKEWED, Scenario, SkewedScenario
@@ -42,6 +43,7 @@ SLACK = {"documents": 256, "bytes": 4000}
 COLUMNAR_FACTOR = 10
 """A scan of columns may examine this many times as much, because it decodes no documents."""
 SKEWED_EVERY = 5
+SERIES_EVERY = 3
 WASTE_MAX = 5 * SKEWED
 """A join may make a broad query and attempt its full read twice, each time beside orphans."""
 PAGED = StoreOptions(eager_documents=0, unpaged_ratio=0)
@@ -123,6 +125,28 @@ def _with_work(compare_answers, uses, checkout=None):
             more, others = compare_work(seed, uses, checkout)
             count, differences = count + more, differences + others
         return count, differences
+
+    return run
+
+
+def compare_series(seed, uses, release=None):
+    """Compare reads of series with the same reads without each switch, and on a release."""
+    scenario, rng = series.SeriesScenario(seed), random.Random(f"series thresholds {seed}")
+    drawn = {name: n for name, n in draw_thresholds(rng).items() if name.startswith(OF_READS)}
+    released = release and [answer for answer, _ in on_checkout(scenario, release)]
+    # Other thresholds can change the winning plan, and with it the order of the results.
+    thresholds = series.thresholds(rng) | ({} if release else drawn)
+    with shrunk(thresholds), simulated(sharded=scenario.sharded, store_options=PAGED) as running:
+        return series.compare(scenario, running[0], uses, released)
+
+
+def _with_series(run_seed, uses, release=None):
+    """Extend a function that runs a seed with `compare_series`."""
+
+    def run(seed):
+        count, differences = run_seed(seed)
+        more, others = (0, []) if seed % SERIES_EVERY else compare_series(seed, uses, release)
+        return count + more, differences + others
 
     return run
 
@@ -276,9 +300,8 @@ def main(arguments, *, needs_all=True):
         answers = partial(compare_subject, checkout=options.subject)
         return int(run_seeds(__doc__, arguments, _with_work(answers, counts, options.subject)))
     if options.release:
-        failed = run_seeds(
-            __doc__, arguments, lambda seed: compare_with_release(seed, options.release, counts)
-        )
+        answers = partial(compare_with_release, checkout=options.release, totals=counts)
+        failed = run_seeds(__doc__, arguments, _with_series(answers, counts, options.release))
         print("Totals:", dict(counts))
         return int(failed)
     with MongoDB(Topology.STANDALONE, find_mongod()) if options.mongodb else nullcontext() as other:
@@ -286,7 +309,7 @@ def main(arguments, *, needs_all=True):
         answers = partial(
             compare, uses=counts, mongodb=other, examined=options.examined, version=version
         )
-        failed = run_seeds(__doc__, arguments, _with_work(answers, counts))
+        failed = run_seeds(__doc__, arguments, _with_series(_with_work(answers, counts), counts))
     print({name: counts[name] for name in ("on shards", "migrations", "reads during migrations")})
     print("Uses:", {name: int(counts[name]) for name in QUERY_OPTIMIZATIONS})
     if unused := [name for name in QUERY_OPTIMIZATIONS if not counts[name]]:

@@ -65,8 +65,10 @@ class ColumnScan(CollectionScan):
         vectorized: The number of documents that were examined as columns.
     """
 
-    def __init__(self, query: Query, selector: Selector | None) -> None:
-        super().__init__(query.state, selector)
+    def __init__(
+        self, query: Query, selector: Selector | None, spans: tuple[range, ...] | None = None
+    ) -> None:
+        super().__init__(query.state, selector, spans)
         self._query = query
         self._compiled: ColumnFilter | None = None
         self._rows_until = 0
@@ -141,6 +143,10 @@ class ColumnScan(CollectionScan):
     def _pull_columns(self, limit: int | None) -> Column | None:
         """Filter the next documents. None means that row code must read them."""
         check_collection(self._collection)
+        if self._spans is not None:
+            if not (left := self._enter_span(self._spans)):
+                return None
+            limit = min(limit or left, left)
         after = self._after or 0
         if after < self._rows_until:
             return None

@@ -13,7 +13,7 @@ A pull that filters or sorts large documents can pause, so a writer rechecks its
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import compress, islice, starmap
 from operator import itemgetter
 from typing import Any, Final
@@ -165,23 +165,45 @@ class Empty(Stage):
 
 
 class CollectionScan(Stage):
-    """A filtered scan of a collection in natural order."""
+    """A filtered scan of a collection in natural order.
 
-    __slots__ = ("_after", "_collection", "_filter", "_reverse")
+    Args:
+        spans: Ascending ranges of record ids, outside which a forward scan would find no match.
+    """
+
+    __slots__ = ("_after", "_collection", "_filter", "_reverse", "_spans")
 
     def __init__(
-        self, collection: State, filter_: Selector | None, *, reverse: bool = False
+        self,
+        collection: State,
+        filter_: Selector | None,
+        spans: Sequence[range] | None = None,
+        *,
+        reverse: bool = False,
     ) -> None:
         super().__init__()
         self._collection = collection
         self._filter = filter_
         self._reverse = reverse
         self._after: int | None = None
+        self._spans = None if spans is None else list(reversed(spans))
+
+    def _enter_span(self, spans: list[range]) -> int:
+        """Skip any gap before the next span. Return the ids that remain in it, or 0 at the end."""
+        after = self._after or 0
+        while spans and spans[-1][-1] <= after:
+            spans.pop()
+        if not spans:
+            return 0
+        self._after = max(after, spans[-1][0] - 1)
+        return spans[-1][-1] - self._after
 
     @pausable
     def pull(self, want: int) -> list[Record]:
         check_collection(self._collection)
-        records = self._collection.scan(self._after, want, self._reverse)
+        if self._spans is not None:
+            want = min(want, self._enter_span(self._spans))
+        records = self._collection.scan(self._after, want, self._reverse) if want else []
         if self._after is not None and self._collection.collection.is_capped:
             self._check_capped_position()
         if not records:

@@ -1,0 +1,182 @@
+"""The work of reads and of expiry in a time series must not grow with its history."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+
+import pytest
+from bson import DatetimeMS
+
+from parity.reads import scripts, series, tester
+from parity.reads.migrations import MovingSender
+from parity.simulated import simulated
+from psdb_store.records.zone_map import ZONE_RECORDS, ZoneMap
+
+pytestmark = pytest.mark.slow
+HOSTS, SHORT = 4, 256
+"""The series, and the times of the short history. Both end at the same place in a zone."""
+DAY_MS = 86_400_000
+END_MS = 1000 * DAY_MS
+WITH_META = {"timeField": "t", "metaField": "m"}
+KINDS = {"series": WITH_META, "without_meta": {"timeField": "t"}, "ordinary": None}
+
+
+def ago(steps):
+    return DatetimeMS(END_MS - 1000 * steps)
+
+
+def history(steps):
+    return [
+        {"t": ago(age), "m": {"host": host}, "v": 10 * age + host}
+        for age in reversed(range(steps))
+        for host in range(HOSTS)
+    ]
+
+
+class Member:
+    def __init__(self, deployment):
+        self.deployment, self.send = deployment, MovingSender(deployment, [], Counter())
+
+    def run(self, **command):
+        """Return the results of a read and its work."""
+        script = [(scripts.DATABASE, command)]
+        rows = scripts.run_measured(self.send, script, lambda: scripts.work_of(self.deployment))
+        return next(rows, None)
+
+    def values(self, name, *stages, **options):
+        rows, work = self.run(aggregate=name, pipeline=list(stages), cursor={}, **options)
+        assert type(rows) is list, rows
+        return [row["v"] for row in rows], work
+
+    def expire(self):
+        ttl = self.deployment.primaries[0].ttl
+        before = ttl.deleted
+        self.deployment.loop.run_until_complete(ttl.sweep())
+        return ttl.deleted - before
+
+
+@pytest.fixture
+def member(request):
+    options = tester.PAGED if getattr(request, "param", "paged") == "paged" else None
+    with simulated(sharded=False, store_options=options) as (deployment, _):
+        yield Member(deployment)
+
+
+LATEST, HOST = {"$sort": {"t": -1}}, {"$match": {"m.host": 2}}
+FIRST, LAST = ({"$group": {"_id": "$m.host", "v": {end: "$v"}}} for end in ("$first", "$last"))
+TOP = {"$group": {"_id": "$m", "v": {"$top": {"sortBy": {"t": -1}, "output": "$v"}}}}
+BY_TIME = [
+    ([HOST, {"$match": {"t": {"$gte": ago(2)}}}], [22, 12, 2]),
+    ([{"$match": {"t": {"$gt": ago(101), "$lte": ago(100)}}}], [1000, 1001, 1002, 1003]),
+    ([{"$match": {"$expr": {"$gte": ["$t", ago(0)]}}}], [0, 1, 2, 3]),
+    ([LATEST, {"$limit": 5}], [0, 1, 2, 3, 10]),
+    ([HOST, LATEST, {"$skip": 1}, {"$limit": 2}], [12, 22]),
+    ([{"$match": {"v": {"$gt": 22}}}, LATEST, {"$limit": 1}], [23]),
+]
+SORTED_GROUPS = [
+    ([{"$sort": {"m": 1, "t": -1}}, FIRST], [0, 1, 2, 3]),
+    ([LATEST, FIRST], [0, 1, 2, 3]),
+    ([{"$sort": {"t": 1}}, LAST], [0, 1, 2, 3]),
+]
+BY_SERIES = [
+    ([TOP, {"$sort": {"v": 1}}], [0, 1, 2, 3]),
+    ([{"$group": {"_id": "$m.host"}}, {"$set": {"v": "$_id"}}, {"$sort": {"v": 1}}], [0, 1, 2, 3]),
+    ([{"$match": {"m.host": 9}}], []),
+]
+READS = {
+    "series": BY_TIME + SORTED_GROUPS + BY_SERIES,
+    "without_meta": BY_TIME,
+    "ordinary": SORTED_GROUPS,
+}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_ten_times_the_history_examines_no_more(member, kind):
+    for name, steps in (("short", SHORT), ("long", 10 * SHORT)):
+        if KINDS[kind]:
+            member.run(create=name, timeseries=KINDS[kind])
+        else:
+            member.run(createIndexes=name, indexes=[{"key": {"m": 1, "t": 1}, "name": "i"}])
+        member.run(insert=name, documents=history(steps))
+    member.send.restart()
+    for stages, expected in READS[kind]:
+        (short, before), (long, work) = (member.values(name, *stages) for name in ("short", "long"))
+        assert short == long == expected, stages
+        assert work["documents"] <= before["documents"] < HOSTS * SHORT, stages
+        assert work["keys"] <= before["keys"], stages
+
+
+def test_unique_metadata_is_searched_for_series_only_once(member):
+    member.run(create="c", timeseries=WITH_META)
+    member.run(insert="c", documents=[each | {"m": {"host": each["v"]}} for each in history(SHORT)])
+    (first, searched), (second, work) = (member.values("c", HOST) for _ in range(2))
+    assert first == second == [2]
+    assert 0 == work["keys"] < searched["keys"] < 10
+
+
+def test_a_cursor_rechecks_metadata_and_outlives_the_index(member):
+    member.run(create="c", timeseries=WITH_META)
+    member.run(insert="c", documents=history(SHORT))
+    find = {"find": "c", "filter": {"m.host": 2}, "batchSize": 0}
+    assert "SERIES_SCAN" in repr(member.send(scripts.DATABASE, {"explain": find}))
+    cursors = [member.send(scripts.DATABASE, find)["cursor"]["id"] for _ in range(2)]
+
+    def rest():
+        reply = member.send(scripts.DATABASE, {"getMore": cursors.pop(), "collection": "c"})
+        return reply["cursor"]["nextBatch"]
+
+    member.run(dropIndexes="c", index="m_1_t_1")
+    assert len(rest()) == SHORT
+    member.run(update="c", updates=[{"q": {}, "u": {"$set": {"m.host": 7}}, "multi": True}])
+    assert rest() == []
+
+
+@pytest.mark.parametrize(
+    ("member", "kind"), [("paged", "without_meta"), ("loaded", "series")], indirect=["member"]
+)
+def test_expiry_reads_only_the_zones_with_expired_measurements(member, kind, monkeypatch):
+    now_ms = member.deployment.primaries[0].world.application_ms()
+    seconds = (now_ms - END_MS + DAY_MS) // 1000
+    late = {"t": DatetimeMS(END_MS - 2 * DAY_MS), "v": -1}
+    member.run(create="c", timeseries=KINDS[kind], expireAfterSeconds=seconds)
+    member.run(insert="c", documents=[late] * 300 + history(SHORT) + [late] + history(SHORT))
+    member.send.restart()
+    read, time_of = [], ZoneMap.time_of
+    monkeypatch.setattr(ZoneMap, "time_of", lambda *both: read.append(1) or time_of(*both))
+
+    def check_pass(deleted, zones):
+        read.clear()
+        assert member.expire() == deleted
+        assert deleted <= len(read) <= zones * ZONE_RECORDS
+
+    member.run(find="other", readConcern={"level": "snapshot"})  # starts retaining old versions
+    time = member.send(scripts.DATABASE, {"insert": "other", "documents": [{}]})["operationTime"]
+    check_pass(301, 3)
+    check_pass(0, 0)
+    expired, snapshot = {"$match": {"t": late["t"]}}, {"level": "snapshot", "atClusterTime": time}
+    assert member.values("c", expired, readConcern=snapshot)[0] == [-1] * 301
+    assert member.values("c", expired)[0] == []
+    member.send.restart()
+    check_pass(0, 0)
+    member.run(insert="c", documents=[late])
+    check_pass(1, 1)
+    assert member.run(count="c")[0] == [2 * HOSTS * SHORT]
+
+
+def test_the_zones_of_deleted_measurements_are_dropped(member):
+    member.run(create="c", timeseries=WITH_META)
+    member.run(insert="c", documents=history(SHORT))
+    member.run(update="c", updates=[{"q": {}, "u": {"$set": {"m.site": 1}}, "multi": True}])
+    member.run(delete="c", deletes=[{"q": {"v": {"$ne": 1000}}, "limit": 0}])
+    collection = member.deployment.primaries[0].engine.collection(scripts.DATABASE, "c")
+    while collection.tombstones:
+        member.deployment.loop.run_until_complete(asyncio.sleep(60))
+    assert [zone.count for zone in collection.zone_map.zones.values()] == [1]
+
+
+@pytest.mark.workload
+def test_generated_reads_are_the_same_without_each_switch():
+    uses = Counter()
+    assert tester.compare_series(0, uses)[1] == []
+    assert all(uses[name] for name in series.SWITCHES)
