@@ -94,6 +94,7 @@ nav:
       - internals/prepared-statements.md
       - internals/write-path.md
       - internals/vectorized-execution.md
+      - internals/time-series.md
       - internals/storage.md
       - internals/replication.md
       - internals/transactions.md

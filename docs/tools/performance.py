@@ -14,8 +14,8 @@ from markup import join, table
 ROOT: Final = Path(__file__).resolve().parents[2]
 SUMMARY: Final = (
     "**PSDB is faster** for small requests, test setup and repeated reports. **It is slower** for "
-    "bulk loads, index builds, concurrent transactions, very large documents, and the first reads "
-    "after a restart."
+    "bulk loads, index builds, concurrent transactions, very large documents, time series, and the "
+    "first reads after a restart."
 )
 Results = Mapping[str, Any]
 
@@ -57,6 +57,7 @@ def page() -> str:
         *_measured(_memory, "memory"),
         *_measured(_documents, "documents"),
         *_measured(_small_changes, "small_changes"),
+        *_measured(_series, "series"),
         *_measured(_clickbench, "clickbench"),
         *_measured(_large, "large"),
         *_measured(_maintenance, "maintenance"),
@@ -172,6 +173,27 @@ def _clickbench(results: Results) -> list[str]:
         "in MongoDB, and one that selects most rows is still slower than a scan of cached columns."
     )
     return ["## ClickBench", method, table(("Run", "Geometric mean", "Worst query"), rows)]
+
+
+def _series(results: Results) -> list[str]:
+    first, repeated = results["First"], results["Repeated"]
+    rows = [[name, f"{first[name]:.1f}", f"{repeated[name]:.1f}"] for name in first]
+    means = [f"{geometric_mean(ratios.values()):.1f}" for ratios in (first, repeated)]
+    others = [[name, f"{ratio:.1f}"] for name, ratio in results["Other"].items()]
+    method = (
+        "`bench/series.py` stores a million measurements of 100 hosts in one-member replica sets, "
+        "with only the automatic index. A figure is PSDB's CPU time over that of MongoDB 7.0.34, "
+        "from one run, with 10 ms added to each time. The first run of a query follows a restart."
+    )
+    remaining = (
+        "Queries and expiry [skip by series and time](../internals/time-series.md). The remaining "
+        "costs come from storing each measurement as a line of JSON, where MongoDB compresses up "
+        "to 1,000 of one series into a bucket. A series is spread over the whole file, so the "
+        "first read of its history decompresses most blocks. A delete or an update reads, verifies "
+        "and logs each measurement, and changes its index entry."
+    )
+    queries = table(("Query", "First", "Repeated"), [*rows, ["Geometric mean", *means]])
+    return ["## Time series", method, queries, table(("Work", "Ratio"), others), remaining]
 
 
 def _cold_reads() -> dict[str, float]:
