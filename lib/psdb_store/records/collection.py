@@ -84,6 +84,7 @@ class Collection:
             last catalog change of any kind. They are 0 for changes before the last startup.
         indexed_at: Cluster time at which each index was added, by name.
         count: Number of documents.
+        updates: Number of versions that have replaced another, including by an undo.
         data_size_bytes: Total BSON size of the documents.
         records: The latest version of each record, by record id.
         ids: Record ids by `_id` key.
@@ -129,7 +130,7 @@ class Collection:
         self.named_at = self.changed_at = 0
         self.indexed_at: dict[str, int] = {}
         self.intents: WriteIntents | None = None
-        self.count = 0
+        self.count = self.updates = 0
         self.data_size_bytes = 0
         self.column_cache: ColumnCache | None = None
         self.budget: MemoryBudget | None = None
@@ -445,6 +446,7 @@ class Collection:
         if old.cached_file is not None:
             old.cached_file.detach(old)
         self.records[record.rid] = record
+        self.updates += 1
         if self.column_cache is not None:
             self.column_cache.changed(record.rid)
         self.dirty[record.rid] = line or record

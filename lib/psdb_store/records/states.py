@@ -52,6 +52,12 @@ class Committed(Snapshot):
         return not self._versions.tail
 
     @property
+    def hides_updates(self) -> bool:
+        """Whether it has records that will change when their updates are committed."""
+        uncommitted = self._versions.tail_of(self.collection)
+        return any(new is not None and old is not None for _, new, old in uncommitted)
+
+    @property
     def count(self) -> int:
         uncommitted = self._versions.tail_of(self.collection)
         grown = sum((new is not None) - (old is not None) for _, new, old in uncommitted)

@@ -6,7 +6,8 @@ series to the next, and decides the conditions on any part of the leading fields
 documents. What remains is a range of keys in each series that matches.
 
 This costs more than it saves if the series are short or their matches rare, so every search has a
-budget. The caller keeps its original plan if that runs out.
+budget. The caller keeps its original plan if that runs out. So it does if an update moves entries
+during a pause: unlike the scan that it replaces, the search could miss those or find them twice.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.scanning import Selector
 from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
-from psdb_store.records.states import sees_latest
+from psdb_store.records.states import Committed, sees_latest
 
 Entry: TypeAlias = tuple[bytes, int]
 
@@ -103,6 +104,9 @@ class SeriesScan:
         self._ranges = key_ranges(access.bounds.fields[following], access.columns[following]).ranges
         self.prefixes: list[bytes] = []
         self.is_exact = False
+        self._updates, self._removals = query.collection.updates, self.index.removals
+        if isinstance(query.state, Committed) and query.state.hides_updates:
+            raise AbandonedError  # their commit would move entries, and change neither counter
 
     @pausable
     def find(self, predicates: Predicates, most: int) -> None:
@@ -170,7 +174,7 @@ class SeriesScan:
     def _read(
         self, low: bytes, high: bytes, after: Entry | None, limit: int, *, reverse: bool = False
     ) -> list[Entry]:
-        self._pace(limit)
+        self._pace(_SEEK_STEPS + limit)
         pairs = self._query.state.index_scan(
             self.index, low, high, after=after, limit=limit, reverse=reverse
         )
@@ -178,11 +182,13 @@ class SeriesScan:
         return pairs
 
     @pausable
-    def _pace(self, keys: int) -> None:
-        """Pause ahead of a read of the index, and check that it still has one key per document."""
-        pace(_SEEK_STEPS + keys)
+    def _pace(self, steps: int) -> None:
+        """Pause ahead of a read, and check that each document still has its one key."""
+        pace(steps)
         index, collection = self.index, self._query.collection
         if collection.dropped or collection.indexes.get(index.name) is not index or index.multikey:
+            raise AbandonedError
+        if collection.updates != self._updates and index.removals != self._removals:
             raise AbandonedError
 
     @pausable
@@ -191,7 +197,7 @@ class SeriesScan:
         total = 0
         for prefix in self.prefixes:
             for low, high in self._ranges:
-                self._pace(0)
+                self._pace(_SEEK_STEPS)
                 self.is_exact &= sees_latest(self._query.state)
                 if (total := total + self.index.count(prefix + low, prefix + high)) > most:
                     raise AbandonedError
@@ -243,15 +249,13 @@ class SeriesScan:
 
     @pausable
     def fetch(self, entries: list[Entry]) -> list[Record]:
-        """Return the matches among some entries, except those that an update has since moved."""
+        """Return the matches among some entries."""
         state, work = self._query.state, self._work
         work.spend(len(entries))
         work.documents += len(entries)
-        keys = {rid: [key] for key, rid in entries}
-        state.warm(records := state.get_all(list(keys)))
-        pace(_FETCH_STEPS * len(entries))
-        found = work.hold(self._selector.select(records))
-        return [one for one in found if self.index.keys_of(one.document()) == keys[one.rid]]
+        self._pace(_FETCH_STEPS * len(entries))
+        state.warm(records := state.get_all([rid for _, rid in entries]))
+        return work.hold(self._selector.select(records))
 
 
 def _has_pattern(node: tree.Node) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections import Counter
 
 import pytest
@@ -12,6 +13,7 @@ from parity.reads import scripts, series, tester
 from parity.reads.migrations import MovingSender
 from parity.simulated import simulated
 from psdb_store.records.zone_map import ZONE_RECORDS, ZoneMap
+from support.thresholds import shrunk
 
 pytestmark = pytest.mark.slow
 HOSTS, SHORT = 4, 256
@@ -130,6 +132,33 @@ def test_a_cursor_rechecks_metadata_and_outlives_the_index(member):
     assert len(rest()) == SHORT
     member.run(update="c", updates=[{"q": {}, "u": {"$set": {"m.host": 7}}, "multi": True}])
     assert rest() == []
+
+
+@pytest.mark.parametrize("level", ["local", "majority"])
+def test_a_series_is_read_once_while_updates_move_it_in_the_index(level):
+    async def move(client):
+        for step in itertools.count(1):
+            meta = {"firmware": step * (-1) ** step, "host": HOSTS}
+            update = {"q": {"m": latest["m"]}, "u": {"$set": {"m": meta}}, "multi": True}
+            await client.command(scripts.DATABASE, {"update": "c", "updates": [update]})
+            latest["m"] = meta
+            await asyncio.sleep(0.01)
+
+    latest = {"t": ago(0), "m": {"firmware": 0, "host": HOSTS}, "v": HOSTS}
+    documents = [each | {"m": {"firmware": 0, **each["m"]}} for each in history(500)]
+    recent, hosts = {"$match": {"t": {"$gte": ago(0)}}}, list(range(HOSTS + 1))
+    reads = [([recent], hosts), ([recent, {"$count": "v"}], [HOSTS + 1])]
+    reads += [([recent, LATEST, FIRST], hosts), ([recent, LATEST, {"$limit": HOSTS + 1}], hosts)]
+    with simulated(sharded=False, delay_seconds=0.005) as (deployment, _):
+        member, loop = Member(deployment), deployment.loop
+        member.run(create="c", timeseries=WITH_META)
+        member.run(insert="c", documents=[*documents, latest])
+        loop.iteration_seconds = 0.001  # so that a write can arrive during a pause
+        moving = loop.create_task(move(deployment.client("writer")))
+        with shrunk({"psdb_base.scheduling.pausing.PAUSE_STEPS": 50}):
+            for stages, expected in 15 * reads:
+                assert member.values("c", *stages, readConcern={"level": level})[0] == expected
+        assert moving.cancel()
 
 
 @pytest.mark.parametrize(
