@@ -270,6 +270,7 @@ _BY_MODULE = {
     "psdb_shardsvr.reads.series_scans": {
         "_DOCUMENTS_MIN": FEW,
         "_SCANNED_PER_FETCH": FEW,
+        "_SCANNED_PER_RANKED": FEW,
         "_SCANNED_PER_SERIES": FEW,
         "_SORTED_PER_SERIES": (1, 2),
     },

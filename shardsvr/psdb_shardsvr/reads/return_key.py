@@ -22,6 +22,7 @@ from psdb_shardsvr.planning.indexes import GEO_KINDS
 from psdb_shardsvr.planning.key_filter import decoded_component
 from psdb_shardsvr.planning.nodes import IdLookup, IndexScan
 from psdb_shardsvr.planning.plan import Plan
+from psdb_shardsvr.planning.selected import Selected
 from psdb_store.indexes.keys import is_descending
 
 
@@ -31,6 +32,7 @@ def key_reader(plan: Plan) -> Callable[[Document], Document]:
     Raises NotImplemented (238) for a scan of a geospatial index, whose keys are internal.
     """
     nodes = plan.winner.subtree()
+    nodes += [one for node in nodes if type(node) is Selected for one in node.replaced.subtree()]
     if any(isinstance(node, IdLookup) for node in nodes):
         return lambda document: {"_id": document["_id"]}
     scans = [node for node in nodes if isinstance(node, IndexScan) and node.index.kind != "text"]

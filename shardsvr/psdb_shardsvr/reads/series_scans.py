@@ -33,7 +33,7 @@ from psdb_shardsvr.planning import Plan, nodes, zones
 from psdb_shardsvr.planning.broad_scans import entries_of, scan_cost
 from psdb_shardsvr.planning.group_scan import GroupEnds
 from psdb_shardsvr.planning.indexes import access_of, ready_indexes, same_collation
-from psdb_shardsvr.planning.selected import Selected
+from psdb_shardsvr.planning.selected import Selected, in_order_of
 from psdb_shardsvr.planning.series import AbandonedError, SeriesScan, Work, is_within
 from psdb_shardsvr.planning.stages.scanning import rid_of_entry
 from psdb_shardsvr.reads.group_scans import may_be_positional, needs_of
@@ -49,6 +49,8 @@ _SORTED_PER_SERIES: Final = 16
 """A series costs as much as this many documents that are read as columns, or sorted as rows."""
 _SCANNED_PER_FETCH: Final = 128
 """A search may fetch one needless document for this many of the scan that it tries to avoid."""
+_SCANNED_PER_RANKED: Final = 64
+"""Ranking a record of a zone costs as much as this many documents in a top-k sort of columns."""
 _KEYS_PER_FETCH: Final = 16
 _IDS_MIN: Final = 2048
 _IDS_MAX: Final = 1 << 19
@@ -88,13 +90,16 @@ def _is_replaceable(plan: ReadPlan, scan: nodes.Node) -> bool:
     if type(scan) is nodes.CollectionScan:
         is_reported = read.context.report_scan and not access.query.collection.is_timeseries
         return not scan.reverse and not is_reported
-    if read.pipeline is None or read.sort is None or (access.sorted_by_index and read.is_sliced):
-        return False  # a command may return index keys
+    if read.sort is None or (access.sorted_by_index and read.is_sliced):
+        return False
     if access.has_sorted and not access.sorted_by_index:
         return False
     if not isinstance(scan, nodes.Covered | nodes.Fetch):
         return False
-    return isinstance(scan.child, nodes.IndexScan) and _is_complete(scan.child.index)
+    if not isinstance(scan.child, nodes.IndexScan | nodes.SortMerge):
+        return False
+    index, *others = scan.indexes_read()
+    return not others and _is_complete(index)
 
 
 def _is_complete(index: Index) -> bool:
@@ -282,6 +287,8 @@ class _Search:
         if self._zone_map is None or self._scan.children:
             return None
         count, ascending = self._top()
+        if count * _SCANNED_PER_RANKED > self._rows:
+            return None
         self.work.budget += 8 * self._zone_map.size  # zones are read whole
         found = zones.leading(self._query, self._zones, count, self.work, ascending=ascending)
         return self._selected(found, None)
@@ -289,13 +296,7 @@ class _Search:
     @pausable
     def _selected(self, records: list[Record], index: Index | None) -> nodes.Node:
         """Return the node for some matches, in the order of the scan that it replaces."""
-        by_id = {record.rid: record for record in records}
-        rows = [by_id[rid] for rid in paced_sorted(by_id)]
-        for scan in self._scan.children:
-            assert isinstance(scan, nodes.IndexScan)
-            ranks = [(scan.index.keys_of(row.document()), row.rid) for row in paced(rows, 10)]
-            rows = [by_id[rid] for _, rid in paced_sorted(ranks)][:: -1 if scan.reverse else 1]
-        return Selected(rows, self.work, index)
+        return Selected(in_order_of(self._scan, records), self.work, index, self._scan)
 
     @pausable
     def _matching_series(self) -> nodes.Node | None:
@@ -310,7 +311,7 @@ class _Search:
         if query.count and series.is_exact:
             count = series.count(inf)
             if series.is_exact:
-                return Selected(range(count), self.work, series.index)
+                return Selected(range(count), self.work, series.index, scan)
         # Each fetch repeats the filter, which doubles its cost, because metadata can be updated.
         affordable = scan_cost(query) / 2 * self._rows / max(1, query.collection.count)
         series.count(min(max(affordable, _IDS_MIN), self._rows / 2, _IDS_MAX))
@@ -318,7 +319,8 @@ class _Search:
         for prefix in series.prefixes:
             for pairs in series.chunks(prefix):
                 rids.update(map(rid_of_entry, pairs))
-        return nodes.Fetch(Selected(paced_sorted(rids), self.work, series.index), scan.filter, ())
+        selected = Selected(paced_sorted(rids), self.work, series.index, scan)
+        return nodes.Fetch(selected, scan.filter, ())
 
     @pausable
     def _matching_zones(self) -> nodes.Node | None:

@@ -120,7 +120,11 @@ class SeriesScenario:
             {"t": {("$ne", RANGES): (time, 1, None)}},
         )
         condition = (on_meta, on_meta, on_time, on_time, {("v", "_id"): {RANGES: 2}}, rare)
-        return Weighted((1, {}), (4, {"...": Repeat(condition, 1, 2)}))
+        # Whole values of the metadata get index scans, which a sort on the time merges.
+        whole = tuple(each.get("m") for each in self._sources)
+        listed = {"m": {"$in": [Repeat(whole, 1, 4)]}, "t?": {RANGES: time}}
+        indexed = (listed, listed, {"$or": [listed, listed]})
+        return Weighted((1, {}), (2, indexed), (4, {"...": Repeat(condition, 1, 2)}))
 
     def _read(self, name):
         last = {"n": _WAY} if self.sharded else {"v?": _WAY}

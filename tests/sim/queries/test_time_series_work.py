@@ -76,7 +76,9 @@ BY_TIME = [
     ([HOST, LATEST, {"$skip": 1}, {"$limit": 2}], [12, 22]),
     ([{"$match": {"v": {"$gt": 22}}}, LATEST, {"$limit": 1}], [23]),
 ]
+TWO_HOSTS = {"m": {"$in": [{"host": 1}, {"host": 2}]}}
 SORTED_GROUPS = [
+    ([{"$match": TWO_HOSTS}, LATEST, FIRST], [1, 2]),
     ([{"$sort": {"m": 1, "t": -1}}, FIRST], [0, 1, 2, 3]),
     ([LATEST, FIRST], [0, 1, 2, 3]),
     ([{"$sort": {"t": 1}}, LAST], [0, 1, 2, 3]),
@@ -107,6 +109,16 @@ def test_ten_times_the_history_examines_no_more(member, kind):
         assert short == long == expected, stages
         assert work["documents"] <= before["documents"] < HOSTS * SHORT, stages
         assert work["keys"] <= before["keys"], stages
+
+
+def test_a_page_with_a_tie_breaker_reads_only_the_ends_of_its_series(member):
+    member.run(create="c", timeseries=WITH_META)
+    member.run(insert="c", documents=history(SHORT))
+    find = {"find": "c", "filter": TWO_HOSTS, "sort": {"t": -1, "v": -1}, "limit": 3}
+    rows, work = member.run(**find)
+    assert [row["v"] for row in rows] == [2, 1, 12]
+    assert work["documents"] < 10
+    assert member.run(**find, returnKey=True)[0] == [{"m": row["m"], "t": row["t"]} for row in rows]
 
 
 def test_unique_metadata_is_searched_for_series_only_once(member):
