@@ -152,13 +152,14 @@ class SeriesScan:
         """Return a record of each series within the bounds, by its prefix."""
         access, length, entries = self._access, self._length, self.index.entry_count
         bounds = key_ranges(access.bounds.fields[:length], access.columns[:length])
-        is_whole = all(field.is_full for field in access.bounds.fields[:length])
+        low, high = (bounds.ranges[0][0], bounds.ranges[-1][1]) if bounds.ranges else (b"", b"")
+        has_points = any(field.is_points for field in access.bounds.fields[:length])
+        is_whole = not has_points and self.index.count(low, high) == entries  # as with `$ne`
         counted = _COUNTED.setdefault(self.index, {}) if is_whole else {}
         series, entries_then = counted.get(length, (0, 0))
         if most <= series and 2 * entries > entries_then:
             raise AbandonedError
         samples: dict[bytes, Record] = {}
-        low, high = (bounds.ranges[0][0], bounds.ranges[-1][1]) if bounds.ranges else (b"", b"")
         for _ in range(most + 1):
             if low >= high or not (pairs := self._read(low, high, None, 1)):
                 return samples

@@ -121,12 +121,14 @@ def test_a_page_with_a_tie_breaker_reads_only_the_ends_of_its_series(member):
     assert member.run(**find, returnKey=True)[0] == [{"m": row["m"], "t": row["t"]} for row in rows]
 
 
-def test_unique_metadata_is_searched_for_series_only_once(member):
+@pytest.mark.parametrize("also", [{}, {"m": {"$ne": None}}])
+def test_unique_metadata_is_searched_for_series_only_once(member, also):
     member.run(create="c", timeseries=WITH_META)
     member.run(insert="c", documents=[each | {"m": {"host": each["v"]}} for each in history(SHORT)])
-    (first, searched), (second, work) = (member.values("c", HOST) for _ in range(2))
+    stages = HOST, {"$match": also}, {"$sort": {"m": 1, "t": -1}}, FIRST
+    (first, searched), (second, work) = (member.values("c", *stages) for _ in range(2))
     assert first == second == [2]
-    assert 0 == work["keys"] < searched["keys"] < 10
+    assert 0 < searched["keys"] - work["keys"] < 10
 
 
 def test_a_cursor_rechecks_metadata_and_outlives_the_index(member):
