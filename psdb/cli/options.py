@@ -24,7 +24,6 @@ from psdb_base import libraries, mongodb_versions
 from psdb_base.documents.values import Document
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.version import PSDB_VERSION
-from psdb_server import mongodb_parameters
 
 _FLAG: Final = re.compile(r"--\w[\w-]*")
 
@@ -106,7 +105,10 @@ def parse(
             options.parameters = (options.parameters or {}) | chosen
         if options.command in DEFAULT_PORTS:
             notices += mongodb_options.notices_for(rest)
-            notices += mongodb_parameters.remove_unimplemented(options.parameters or {})
+            if options.parameters:  # their table imports a part of the server
+                from psdb_server.mongodb_parameters import remove_unimplemented  # noqa: PLC0415
+
+                notices += remove_unimplemented(options.parameters)
             _resolve_addresses(options, flag_value(argv, "--bind_ip"))
             options.tls = tls_options.tls_options(options)
             if getattr(options, "notablescan", False):

@@ -6,13 +6,15 @@ A level of -1 inherits from the parent component. The root's level is `logLevel`
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import type_name
 from psdb_server.arguments.numbers import coerced, is_number
-from psdb_world.log import Logger
+
+if TYPE_CHECKING:
+    from psdb_world.log import Logger
 
 _TREE: Final[Document] = {
     "accessControl": {},

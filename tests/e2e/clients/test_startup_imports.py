@@ -36,7 +36,11 @@ def loaded_files(tmp_path, *arguments):
 
 @pytest.mark.parametrize(
     "arguments",
-    [("up", "--port", "0"), ("up", "--port", "0", "--replset", "rs0"), ("testserver",)],
+    [
+        ("up", "--port", "0"),
+        ("up", "--port", "0", "--replset", "rs0", "--setParameter", "logLevel=0"),
+        ("testserver",),
+    ],
     ids=["one process", "replica set", "test server"],
 )
 def test_no_process_loads_an_unused_library(tmp_path, arguments):
