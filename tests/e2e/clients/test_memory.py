@@ -83,7 +83,7 @@ def test_commands_leave_no_cyclic_garbage(kind: str, size: int, tmp_path: Path) 
 BOUNDED = {
     "Attempt.used": "as Operation",
     "Collection.dirty": "documents of config.changelog and config.migrationOutcomes",
-    "Collection.ids": "config.migrationOutcomes has a dropped database's name for ten minutes",
+    "Collection.ids": "config.migrationOutcomes names the recently dropped databases",
     "Counters.absent": "the statistics of top for 1,000 missing collections",
     "IdIndex._ids": "as Collection.ids",
     "Journal._recent": "the newest 4 MiB of the log",
