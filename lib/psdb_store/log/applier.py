@@ -63,9 +63,11 @@ The effects of a `prepare` wait for its `commit` or `abort`.
 """
 LARGE_ENTRY_BYTES: Final = 1024 * 1024
 """A follower computes a larger entry in slices, and yields after this much of smaller ones."""
-_CHANGE: Final = re.compile(
-    rb'{"op":"[ud]","ns":"%b","ui":"([0-9a-f]{32})","rid":(\d+)' % any_number_of(rb'[^"\\]|\\.')
+_READ_RECORD: Final = re.compile(
+    rb'{"(?:op":"[ud]","ns":"%b"|versions":\[[a-z",]+\]),"ui":"([0-9a-f]{32})","rid":(\d+)'
+    % any_number_of(rb'[^"\\]|\\.')
 )
+"""A record that an entry updates, deletes, or names as its retry image."""
 _parse: Final = msgspec.json.Decoder(dict[str, Any]).decode
 
 
@@ -134,15 +136,15 @@ class Applier:
         return None
 
     def _is_large(self, line: bytes) -> bool:
-        """Return whether an entry is long, or changes documents of a large total size."""
-        return len(line) >= LARGE_ENTRY_BYTES or self._changed_bytes(line) >= LARGE_BYTES
+        """Return whether an entry is long, or reads documents of a large total size."""
+        return len(line) >= LARGE_ENTRY_BYTES or self._read_bytes(line) >= LARGE_BYTES
 
-    def _changed_bytes(self, line: bytes) -> int:
-        """Return the size of the documents that an entry updates or deletes, if it may matter."""
+    def _read_bytes(self, line: bytes) -> int:
+        """Return the size of the documents that an entry reads, if it may matter."""
         if not LargeDocuments.seen or len(line) >= LARGE_ENTRY_BYTES:
             return 0
         size = 0
-        for uuid, rid in _CHANGE.findall(line):
+        for uuid, rid in _READ_RECORD.findall(line):
             c = self._catalog.by_uuid.get(bytes.fromhex(uuid.decode()))
             record = None if c is None else c.get(int(rid))
             if record is not None and len(record.raw) >= LONG_SCAN_BYTES:
@@ -153,7 +155,7 @@ class Applier:
         """Return the last queued position up to `index` that belongs in one batch of entries."""
         size = 0
         for position, line in enumerate(self._lines, self.applied.index + 1):
-            size += len(line) + self._changed_bytes(line)
+            size += len(line) + self._read_bytes(line)
             if position >= index or size >= LARGE_ENTRY_BYTES:
                 return position
         return min(index, self.end)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from psdb_shardsvr.migration import donor
 from psdb_shardsvr.replication import log_format
+from psdb_store.log.applier import LARGE_ENTRY_BYTES, Applier
 from psdb_store.log.segments import WITH_RETRY_IMAGES
 from sim.operations.scripted import DB, NS, A, B, scripted
 from support.retries import GET_OR_CREATE, INCREMENT, TEXT, life_cycle, retryable
@@ -209,3 +210,24 @@ async def test_a_projection_of_a_large_document_equals_that_of_its_retry(cluster
         command = retryable(key, findAndModify="c", **options)
         first, again = await cluster.data(**command), await cluster.data(**command)
         assert list(first["value"].items()) == list(again["value"].items())
+
+
+@pytest.mark.workload
+@scripted(members=3)
+async def test_a_batch_of_entries_is_limited_by_the_size_of_its_images(cluster):
+    """A lagging member waits for its checkpoints only between batches."""
+    document = {"_id": 1, "text": "x" * (LARGE_ENTRY_BYTES // 2)}
+    await cluster.data(insert="c", documents=[document])
+    engine = cluster.primary(A).member.engine
+    start = engine.journal.end
+    commands = [retryable(session, findAndModify="c", **GET_OR_CREATE) for session in range(4)]
+    for command in commands:
+        await cluster.data(**command)
+    applier = Applier(engine.catalog, engine.sessions, engine.state.prepared, start)
+    for line in await engine.log_reader.read_lines(start.index, len(commands)):
+        applier.add(line)
+    assert applier.within_bytes(applier.end) == start.index + 2
+    await cluster.data(findAndModify="c", remove=True)
+    cluster.primary(A).cut_power()
+    await elected(cluster, A)
+    assert (await cluster.data(**commands[0]))["value"] == document
