@@ -6,6 +6,7 @@ import random
 
 from msgspec.structs import replace
 
+from psdb_shardsvr.commands.ddl import collections as ddl
 from psdb_shardsvr.replication.oplog.view import EntryView
 from psdb_store import totals
 from psdb_store.statistics import blocks_size, storage_size
@@ -83,3 +84,12 @@ async def test_the_count_of_the_oplog_reads_each_entry_once(cluster, monkeypatch
         assert (await client.command("local", {"count": "oplog.rs"}))["n"] == len(found)
     assert engine.journal.first_index > 1
     assert len(lines) == len(set(lines)) > 0
+
+
+@scripted
+async def test_the_names_of_databases_need_no_sizes(cluster, monkeypatch):
+    await cluster.data(insert="c", documents=[{}])
+    names = [{"name": row["name"]} for row in (await cluster.admin(listDatabases=1))["databases"]]
+    assert {"name": DB} in names
+    monkeypatch.setattr(ddl, "storage_size", None)
+    assert (await cluster.admin(listDatabases=1, nameOnly=True))["databases"] == names

@@ -44,7 +44,8 @@ async def list_databases(request: Request[Router], omitted: str = "") -> Reply:
     context = query.compiling(None, scripts=False)
     matcher, env = compile_restricted(request.args.get("filter", {}), context), query.env(context)
     rows: dict[str, Document] = {}
-    command: Document = {"listDatabases": 1}
+    name_only = bool(request.args.get("nameOnly"))
+    command: Document = {"listDatabases": 1, "nameOnly": name_only}
     by_shard = dict(await router.routing.broadcast("admin", command))
     preferred: Document = {**command, "$readPreference": {"mode": "primaryPreferred"}}
     by_shard["config"] = await router.routing.config.command("admin", preferred)
@@ -62,6 +63,9 @@ async def list_databases(request: Request[Router], omitted: str = "") -> Reply:
                 continue
             if row["name"] in ("local", omitted):
                 continue
+            if name_only:
+                rows[row["name"]] = {"name": row["name"]}
+                continue
             merged = rows.setdefault(
                 row["name"],
                 {"name": row["name"], "sizeOnDisk": Int64(0), "empty": True, "shards": {}},
@@ -69,14 +73,12 @@ async def list_databases(request: Request[Router], omitted: str = "") -> Reply:
             merged["sizeOnDisk"] = Int64(merged["sizeOnDisk"] + row["sizeOnDisk"])
             merged["empty"] = merged["empty"] and row["empty"]
             merged["shards"][shard] = row["sizeOnDisk"]
-    if request.args.get("nameOnly"):
-        rows = {name: {"name": name} for name in rows}
     found = [
         row
         for name, row in sorted(rows.items())
         if matcher.matches(row, env) and may_list_database(request, name)
     ]
-    if request.args.get("nameOnly"):
+    if name_only:
         return {"databases": found}
     total = sum(row["sizeOnDisk"] for row in found)
     return {"databases": found, "totalSize": Int64(total), "totalSizeMb": Int64(total // 2**20)}
