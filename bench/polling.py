@@ -1,7 +1,7 @@
 """Server CPU time beside MongoDB 7.0 for the requests that monitoring repeats, as the data grows.
 
-They are those of the dashboard, the health checks and `mongodb_exporter`. A write precedes each
-sample, and the figures are medians.
+They are those that the dashboard, the health checks and Percona's `mongodb_exporter` send to a
+replica set member, and the oplog's size. A write precedes each sample, and the figures are medians.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ def _stage(stage: dict[str, Any]) -> Command:
 
 
 def _oplog_end(direction: int) -> Command:
-    order = {"$natural": direction}
-    return "local", {"find": "oplog.rs", "sort": order, "limit": 1, "projection": {"ts": 1}}
+    return "local", {"find": "oplog.rs", "sort": {"$natural": direction}, "limit": 1}
 
 
 _WITHOUT_ARGUMENTS = (
     "ping", "hello", "psdbHealth", "serverStatus", "getDiagnosticData", "replSetGetStatus",
-    "replSetGetConfig", "currentOp", "top", "listDatabases",
+    "replSetGetConfig", "currentOp", "buildInfo", "getCmdLineOpts", "top", "listDatabases",
 )  # fmt: skip
 REQUESTS: dict[str, Command] = {
     **{f"`{name}`": ("admin", {name: 1}) for name in _WITHOUT_ARGUMENTS},
     "`listDatabases`, names only": ("admin", {"listDatabases": 1, "nameOnly": True}),
     "`getLog`": ("admin", {"getLog": "global"}),
-    "`listCollections`": ("bench", {"listCollections": 1}),
+    "`getParameter`": ("admin", {"getParameter": 1, "featureCompatibilityVersion": 1}),
+    "`listCollections`, names only": ("bench", {"listCollections": 1, "nameOnly": True}),
     "`dbStats`": ("bench", {"dbStats": 1}),
     "`$collStats`": _stage({"$collStats": {"storageStats": {}, "latencyStats": {}}}),
     "`$indexStats`": _stage({"$indexStats": {}}),
@@ -48,10 +48,13 @@ REQUESTS: dict[str, Command] = {
 
 
 def growth(step: int) -> Iterator[Command]:
-    """Yield the commands that lead to `SIZES[step]`. A tenth of the collections have a TTL."""
+    """Yield the commands that lead to `SIZES[step]`.
+
+    Half of the collections are in the database that the requests name, and a tenth have a TTL.
+    """
     before, after = ((0, 0), *SIZES)[step : step + 2]
     for n in range(before[0], after[0]):
-        db, name = f"customer{n // 10}", f"table{n % 10}"
+        db, name = "bench" if n % 2 else f"customer{n // 20}", f"table{n}"
         index = {"key": {"k": 1}, "name": "k"} | ({} if n % 10 else {"expireAfterSeconds": 3600})
         yield db, {"createIndexes": name, "indexes": [index]}
         yield db, {"insert": name, "documents": [{"k": k} for k in range(20)]}

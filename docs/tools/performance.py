@@ -147,11 +147,12 @@ def _polling(results: Results) -> list[str]:
         "`bench/polling.py` sends the requests that the dashboard, health checks and exporters "
         "repeat. A one-member replica set starts with 300 small collections and one of 10,000 "
         "documents. That one then grows tenfold, as does its part of the log, and finally the "
-        "number of collections does. The figures are milliseconds of server CPU time, with "
-        "MongoDB 7.0.34 at the last size."
+        "number of collections does. Half of them are in the database that the requests name. The "
+        "figures are milliseconds of server CPU time, with MongoDB 7.0.34 at the last size."
     )
     growth = (
-        "`top` and `listDatabases` grow with their replies. The `count` of the oplog is exact, so "
+        "`top` and the lists of names grow with their replies. `dbStats` and `listDatabases` add "
+        "up the size of each collection. The `count` of the oplog is exact, so "
         "it reads the entries that it has not counted since startup; `collStats` reads none. "
         "`bench/README.md` lists the periodic tasks."
     )
