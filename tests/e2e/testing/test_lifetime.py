@@ -137,6 +137,7 @@ print(*sorted(set(sys.modules) - before))
         "psdb_base.gateways",
         "psdb_base.libraries",
         "psdb_base.mongodb_versions",
+        "psdb_base.optional",
         "psdb_base.version",
     ]
 

@@ -252,17 +252,30 @@ def test_refused(own: Client) -> None:
 
 
 @pytest.mark.workload
-def test_they_outlive_a_restart_and_reach_a_shard_that_joins(tmp_path: Path) -> None:
-    server = Server.up(tmp_path / "data")
-    with server, MongoClient(server.uri) as client:
+def test_they_outlive_a_restart(tmp_path: Path) -> None:
+    with Server.up(tmp_path / "data") as server, MongoClient(server.uri) as client:
         put(client, FIND, {"reject": True})
     with Server.up(tmp_path / "data") as again, MongoClient(again.uri) as client:
         assert len(shown(client)) == 1
-        dbpath = tmp_path / "shard"
-        with Server(["shardsvr", "--shardsvr", "--dbpath", str(dbpath)], dbpath) as shard:
-            client.admin.command("addShard", f"127.0.0.1:{shard.port}")
-            with MongoClient(shard.uri, directConnection=True) as direct:
-                assert len(shown(direct)) == 1
         with pytest.raises(OperationFailure) as caught:
             client.test.command(FIND)
         assert caught.value.code == 411
+
+
+@pytest.mark.workload
+def test_they_reach_a_shard_that_joins(tmp_path: Path) -> None:
+    def member(name, *role):
+        return Server([*role, "--dbpath", str(tmp_path / name)], tmp_path / name)
+
+    with (
+        member("config", "configsvr") as config,
+        member("first", "shardsvr", "--shardsvr") as first,
+        member("second", "shardsvr", "--shardsvr") as second,
+        Server(["router", "--configdb", f"127.0.0.1:{config.port}"], tmp_path / "router") as router,
+        MongoClient(router.uri) as client,
+        MongoClient(second.uri, directConnection=True) as direct,
+    ):
+        client.admin.command("addShard", f"127.0.0.1:{first.port}")
+        put(client, FIND, {"reject": True})
+        client.admin.command("addShard", f"127.0.0.1:{second.port}")
+        assert len(shown(direct)) == 1
