@@ -79,8 +79,10 @@ class IndexBuild(Coordinator[ClusterContext]):
             self.result = {"replies": replies}
             await self._verify(chunk_map.ns)
         except MongoError as error:
-            self._report_delay(error)
-            raise
+            # Starting over would recreate a collection that had the indexes before it went away.
+            if "replies" not in self.result or not self._is_gone():
+                self._report_delay(error)
+                raise
         await self.finish()
 
     async def rollback(self) -> None:
@@ -143,6 +145,10 @@ class IndexBuild(Coordinator[ClusterContext]):
         if row is None or row["uuid"] != uuid:
             row = next((one for one in store.unordered("collections") if one["uuid"] == uuid), None)
         return None if row is None else ChunkMap(store, row)
+
+    def _is_gone(self) -> bool:
+        """Return whether the catalog has neither the collection's UUID nor its name."""
+        return self._chunk_map() is None and self.context.store.find("collections", self.ns) is None
 
     async def _indexes(self, ns: str) -> list[dict[str, Document]]:
         """Return each owner's indexes by name."""
