@@ -18,7 +18,7 @@ from sim.workloads.trial import SETTLE_SECONDS_MAX
 from sim.workloads.workload import expect
 
 KINDS = ("moveCollection", "reshardCollection", "unshardCollection")
-REFUSALS = BAD_CHANGES | {61, 118, 338, 339, 340, 341, 405, 4952606}
+REFUSALS = BAD_CHANGES | {61, 118, 338, 339, 340, 341, 405, 656451, 4952606}
 
 
 class KeyChanger(Mover):
