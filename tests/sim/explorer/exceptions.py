@@ -52,6 +52,15 @@ def conflicting_definitions(case, step, failure):
     )
 
 
+def unfinished_index(case, step, failure):
+    """A shard that has documents refuses a chunk while only the donor has a new index."""
+    return (
+        step.is_placement
+        and "CannotCreateCollection" in failure.message
+        and any(each.name == "createIndexes" for each in case.request_steps)
+    )
+
+
 def merge_without_database(case, step, failure):
     """A router refuses `$merge` in a database that does not exist."""
     is_merge = step.name == "aggregate" and step.writes
@@ -93,6 +102,7 @@ ERRORS = (
     lost_snapshot,
     interrupted_command,
     conflicting_definitions,
+    unfinished_index,
     merge_without_database,
     stream_of_removed_shard,
     id_of_orphan,

@@ -25,7 +25,7 @@ from sim.explorer.faults import FAULTS
 from sim.explorer.forks import in_fork
 from sim.explorer.messages import BYSTANDER
 from sim.explorer.requests import REQUESTS
-from sim.explorer.steps import Failure, Step
+from sim.explorer.steps import Failure, Step, Transaction
 from sim.loop import SimulationError
 
 QUIET_SECONDS = 0.15
@@ -193,6 +193,8 @@ class Run:
 
     async def _change(self, case, steps):
         is_busy = any(change.is_busy for change in case.changes)
+        # A write at every message would conflict with each attempt of a transaction, on any server.
+        is_busy &= not any(isinstance(step, Transaction) for step in case.change_steps)
         writer = asyncio.create_task(self._keep_writing(case.target)) if is_busy else None
         for number, step in steps:
             self._begun += not step.is_placement

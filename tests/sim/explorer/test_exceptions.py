@@ -176,6 +176,18 @@ def test_conflicting_definitions(mongo):
     assert migration.result().code == Code.INTERRUPTED
 
 
+def test_unfinished_index(mongo):
+    mongo.load(MAIN)
+    delay = mongo.failing(B, "createIndexes", blockConnection=True, blockTimeMS=30_000)
+    with ThreadPoolExecutor() as pool, delay:
+        build = pool.submit(mongo.request, "createIndexes")
+        wait_until(lambda: mongo.db[MAIN].find_one({"k": LOW}, hint="v_1"))
+        failure = mongo.change("migrate-and-delete")
+    assert build.result() is None
+    assert failure.code == Code.OPERATION_FAILED
+    assert "CannotCreateCollection" in failure.message
+
+
 def test_partial_view(mongo):
     mongo.load("none")
     cursor = mongo.db[MAIN].find({"k": {"$gte": LOW}}, sort=[("k", 1)], batch_size=2)
