@@ -7,6 +7,7 @@ document needs only its BSON, its JSON and the few fields that are keys.
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
@@ -147,10 +148,8 @@ def _convert(raw: bytes) -> _Piece | None:
     return None if converted is None else _Piece(raw, converted[0][0], converted[1][0])
 
 
-def _hashes(names: Document) -> Any:
-    from psdb_base.numpy_import import np
-
-    return np.fromiter(map(hash, names), np.int64, len(names))
+def _hashes(names: Document) -> array[int]:
+    return array("q", map(hash, names))
 
 
 def _has_duplicates(hashes: list[Any]) -> bool:
