@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import cProfile
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -17,9 +16,9 @@ _CALLBACK = asyncio.Handle._run.__code__
 
 def calls_of(work: Callable[[], object]) -> int:
     """Return the number of function calls, including built-in ones, that `work` makes."""
-    with cProfile.Profile() as profile:
+    with LoopWork() as counted:  # from Python 3.12, cProfile also counts other threads
         work()
-    return sum(entry.callcount for entry in profile.getstats())
+    return counted.total
 
 
 class LoopWork:
