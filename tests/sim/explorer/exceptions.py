@@ -54,10 +54,12 @@ def conflicting_definitions(case, step, failure):
 
 def unfinished_index(case, step, failure):
     """A shard that has documents refuses a chunk while only the donor has a new index."""
+    builds = [each.command for each in case.request_steps if each.name == "createIndexes"]
     return (
         step.is_placement
+        and failure.code == Code.OPERATION_FAILED
         and "CannotCreateCollection" in failure.message
-        and any(each.name == "createIndexes" for each in case.request_steps)
+        and any(spec["name"] in failure.message for each in builds for spec in each["indexes"])
     )
 
 
