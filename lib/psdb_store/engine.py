@@ -174,7 +174,7 @@ class Engine:
         self.log_reader.witnessed_after = 0
 
     def _report_to_schedule(self) -> None:
-        """Tell the checkpoint schedule of the memory that only a checkpoint can free."""
+        """Register the callbacks that count the memory that only a checkpoint can free."""
         self.state.on_applied = self.schedule.note_entry
         self.record_cache.on_superseded = self.sessions.on_growth = self.schedule.note_superseded
 
