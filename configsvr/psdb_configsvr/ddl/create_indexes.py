@@ -2,7 +2,8 @@
 
 All owners get the indexes, or none does. A build can take hours and must stay abortable, so it runs
 without the collection's DDL lock, and renames, drops and migrations proceed beside it. It follows
-the collection's UUID instead, and shard versions show when the name or the owners have changed.
+the collection's original UUID instead, and shard versions show when the name or the owners have
+changed.
 
 1. `build` sends the command to the current owners, until all have the indexes or one refuses. A
    shard that is down is waited for, because it may have begun.
@@ -20,6 +21,7 @@ from bson.binary import Binary
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.sharding.shard_versions import original_uuid
 from psdb_configsvr.catalog.chunks import ChunkMap
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
@@ -58,6 +60,7 @@ class IndexBuild(Coordinator[ClusterContext]):
                 raise self._stale() from None
         if (chunk_map := self._chunk_map()) is None or chunk_map.ns != self.ns:
             raise self._stale()
+        self.document["firstUUID"] = original_uuid(chunk_map.row)
         new |= self._new_in_other_builds()
         names = [spec["name"] for spec in self._specs() if type(spec.get("name")) is str]
         self.document["new"] = [
@@ -68,27 +71,29 @@ class IndexBuild(Coordinator[ClusterContext]):
         return True
 
     async def build(self) -> None:
-        chunk_map = self._chunk_map()
-        # The router has checked unique indexes against the shard key, and must do so again.
-        if chunk_map is None or chunk_map.row["key"] != self.document["key"]:
+        if (chunk_map := self._chunk_map()) is None:
             return
         try:
+            # The router has checked unique indexes against the shard key, and must do so again,
+            # unless a resharding has already adopted them.
+            is_checked = all(chunk_map.row[name] == self.document[name] for name in ("uuid", "key"))
+            if not (is_checked or await self._is_built(chunk_map.ns)):
+                return
             replies = await self._send(chunk_map)
             if self._refusal is not None:
                 return
             self.result = {"replies": replies}
-            await self._verify(chunk_map.ns)
+            if not await self._is_built(chunk_map.ns):  # a `dropIndexes` or a rollback overtook it
+                raise self._stale()
         except MongoError as error:
-            # Starting over would recreate a collection that had the indexes before it went away.
-            if "replies" not in self.result or not self._is_gone():
-                self._report_delay(error)
-                raise
+            self._report_delay(error)
+            raise
         await self.finish()
 
     async def rollback(self) -> None:
         if (chunk_map := self._chunk_map()) is not None and self.document["new"]:
             command = {"dropIndexes": chunk_map.ns.partition(".")[2], "index": self.document["new"]}
-            state = {"_id": chunk_map.ns, "uuid": self.document["uuid"], "partial": True}
+            state = {"_id": chunk_map.ns, "uuid": chunk_map.row["uuid"], "partial": True}
             state["command"] = bson_codec.encode(command)
             # Not `execute`: a running drop has chosen its indexes before this build ended.
             await shield(self.service.start(alter.ALTER, self.context, state).answer)
@@ -97,7 +102,7 @@ class IndexBuild(Coordinator[ClusterContext]):
 
     async def _send(self, chunk_map: ChunkMap) -> Document:
         """Return the shards' replies, and note a refusal. Raises unless every owner has decided."""
-        uuid, given = self.document["uuid"], bson_codec.decode(self.document["command"])
+        uuid, given = chunk_map.row["uuid"], bson_codec.decode(self.document["command"])
         command = {**given, "createIndexes": chunk_map.ns.partition(".")[2]}
         repeated = alter.TRANSIENT_CODES | {Code.SHARD_NOT_FOUND}
         if command.setdefault("collectionUUID", uuid) == uuid:  # so that no shard recreates it
@@ -118,13 +123,13 @@ class IndexBuild(Coordinator[ClusterContext]):
         self._refusal = refusal
         return replies
 
-    async def _verify(self, ns: str) -> None:
-        """Raise if a `dropIndexes`, or the rollback of another build, has overtaken this one."""
+    async def _is_built(self, ns: str) -> bool:
+        """Return whether all owners have the indexes. Raises if the name has changed."""
         await alter.join(self.context, ns)
         found, chunk_map = await self._indexes(ns), self._chunk_map()
-        is_same = chunk_map is not None and chunk_map.ns == ns
-        if not (is_same and all(_is_everywhere(spec, found) for spec in self._specs())):
+        if chunk_map is None or chunk_map.ns != ns:
             raise self._stale()
+        return all(_is_everywhere(spec, found) for spec in self._specs())
 
     def _report_delay(self, error: MongoError) -> None:
         """Answer the clients that have waited long enough. Later ones wait for a new answer."""
@@ -139,16 +144,16 @@ class IndexBuild(Coordinator[ClusterContext]):
             self.answer, self._failing_since = asyncio.get_running_loop().create_future(), None
 
     def _chunk_map(self) -> ChunkMap | None:
-        """Return the collection under its current name, unless it was dropped or resharded."""
-        store, uuid = self.context.store, self.document["uuid"]
-        row = store.find("collections", self.ns)
-        if row is None or row["uuid"] != uuid:
-            row = next((one for one in store.unordered("collections") if one["uuid"] == uuid), None)
-        return None if row is None else ChunkMap(store, row)
+        """Return the collection under its current name, unless it was dropped."""
 
-    def _is_gone(self) -> bool:
-        """Return whether the catalog has neither the collection's UUID nor its name."""
-        return self._chunk_map() is None and self.context.store.find("collections", self.ns) is None
+        def is_same(row: Document) -> bool:
+            return original_uuid(self.document) in (row["uuid"], original_uuid(row))
+
+        store = self.context.store
+        row = store.find("collections", self.ns)
+        if row is None or not is_same(row):
+            row = next(filter(is_same, store.unordered("collections")), None)
+        return None if row is None else ChunkMap(store, row)
 
     async def _indexes(self, ns: str) -> list[dict[str, Document]]:
         """Return each owner's indexes by name."""

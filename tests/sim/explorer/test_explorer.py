@@ -119,6 +119,7 @@ def test_a_slice(explorer, pytestconfig, suite):
 @pytest.mark.parametrize(
     "name",
     [
+        "createIndexes/plain/reshard+rename/main/main/stale/none/request-held/8",
         "createIndexes/plain/reshard+rename/main/main/stale/none/request-held/15",
         "createSearchIndexes/plain/removeShard/main/main",
         "setIndexCommitQuorum/plain/removeShard/main/main",
