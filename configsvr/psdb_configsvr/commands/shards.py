@@ -14,6 +14,7 @@ from psdb_configsvr.ddl.add_shard import add
 from psdb_configsvr.ddl.remove_shard import TOPOLOGY
 from psdb_configsvr.member import ConfigMember
 from psdb_server.dispatch.command import Reply, Request, bind
+from psdb_server.peers.shards import LocalShard
 from psdb_shardsvr.auth import time_key
 from psdb_shardsvr.commands.coordinated import detached
 
@@ -28,7 +29,13 @@ async def register_shard(request: Request[ConfigMember]) -> Reply:
 async def add_shard(request: Request[ConfigMember]) -> Reply:
     """Add a server or replica set as a shard, together with its existing databases."""
     config_host = request.node.host_string(request.args.get("configdb"))
-    name = await add(request.node.cluster, str(request.target), request.args, config_host)
+    name = await add(
+        request.node.cluster,
+        LocalShard(request.node.handle, lambda: 0),
+        str(request.target),
+        request.args,
+        config_host,
+    )
     await security.announce_and_wait(request.node)
     return {"shardAdded": name}
 

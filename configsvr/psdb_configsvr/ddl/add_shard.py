@@ -1,4 +1,4 @@
-"""`addShard`: check a server, give it its identity, and register it with its databases.
+"""`addShard`: check a server, give it an identity and settings, and register it with its databases.
 
 Only the last two steps change anything. The server itself decides whether it takes the identity, so
 that two clusters cannot both add it. One log entry then registers it, and if that has become
@@ -23,13 +23,16 @@ from psdb_configsvr.catalog.store import CatalogStore, Changes
 from psdb_configsvr.ddl.remove_shard import TOPOLOGY, clear_identity
 from psdb_configsvr.shards.reachability import check_reachable
 from psdb_server.auth.client_login import LOGINS, client_host
+from psdb_server.peers.joining_settings import align_settings
 from psdb_shardsvr.core.shard_identity import is_of_cluster
 from psdb_wire.connectors import Peer, addresses, set_name
 
 _OLD_ADDRESS_SECONDS: Final = 3.0
 
 
-async def add(cluster: ClusterContext, host: str, args: Document, config_host: str) -> str:
+async def add(
+    cluster: ClusterContext, config: Peer, host: str, args: Document, config_host: str
+) -> str:
     """Add a server or replica set as a shard, unless it is one already, and return its name."""
     store, name = cluster.store, args.get("name")
     _check_arguments(host, args)
@@ -67,7 +70,7 @@ async def add(cluster: ClusterContext, host: str, args: Document, config_host: s
             identity = {"shardName": name, "configsvrConnectionString": config_host}
             await peer.command("admin", {"_shardsvrSetIdentity": 1, **identity})
             if known is None:
-                await _register(cluster, name, peer.follow() or host, names)
+                await _register(cluster, config, name, peer.follow() or host, names)
         if known is None:
             await store.note("addShard", "", {"name": name, "host": host})
         await store.settled()
@@ -100,11 +103,15 @@ async def _record_move(cluster: ClusterContext, peer: Peer, host: str, name: str
     cluster.log.info(7200090, "A shard has moved", shard=row["_id"], connectionString=host)
 
 
-async def _register(cluster: ClusterContext, name: str, host: str, databases: list[str]) -> None:
-    await cluster.store.ready("databases", "shards")
+async def _register(
+    cluster: ClusterContext, config: Peer, name: str, host: str, databases: list[str]
+) -> None:
     try:
+        is_first = not cluster.store.shards()
+        await align_settings(config, cluster.peers.peer(host, name), is_first=is_first)
+        await cluster.store.ready("databases", "shards")
         rows = _rows(cluster.store, name, host, None, databases)
-    except MongoError:  # a client has created one of the databases meanwhile
+    except MongoError:  # a setting was refused, or a client has created one of the databases
         await clear_identity(cluster, host)
         raise
     cluster.store.write(rows)

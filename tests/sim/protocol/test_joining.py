@@ -116,6 +116,16 @@ async def test_a_joining_set_and_its_cluster_agree_on_settings(cluster, is_first
     assert (await cluster.reply("there", insert="c", documents=[{}])).get("n") == 1
 
 
+@scripted(members=2)
+async def test_a_set_joins_although_it_cannot_yet_satisfy_the_default_write_concern(cluster):
+    await cluster.admin(setClusterParameter={"defaultMaxTimeMS": {"readOperations": 9000}})
+    await cluster.admin(setDefaultRWConcern=1, defaultWriteConcern={"w": 2}, writeConcern={"w": 1})
+    new = await cluster.other_set("new")
+    assert (await cluster.admin(**adding(new)))["shardAdded"] == "new"
+    concerns = await cluster.direct(new).command("admin", {"getDefaultRWConcern": 1})
+    assert concerns["defaultWriteConcern"]["w"] == 2
+
+
 @pytest.mark.parametrize("shard", [B, "config"])
 @scripted
 async def test_a_cursor_outlives_the_removal_of_its_shard(cluster, shard):

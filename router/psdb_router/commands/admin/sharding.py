@@ -9,13 +9,13 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
 from psdb_base.sharding.shard_map import shard_map_reply
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.joining_settings import align_settings
 from psdb_router.catalog.write_block import check_writable, check_write_block
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace, without_buckets
 from psdb_server.arguments.numbers import shortest
 from psdb_server.dispatch.command import Reply, Request, bind
+from psdb_server.peers.joining_settings import align_settings
 from psdb_server.peers.messages import without_times
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from sim.explorer.cases import Share
-from sim.explorer.operating.exploration import Explorer, report
+from sim.explorer.operating.exploration import Explorer, parse_case, report
 
 pytestmark = [pytest.mark.workload, pytest.mark.timeout(600)]
 
@@ -17,3 +17,9 @@ def test_a_slice(pytestconfig, suite, slices):
         reports = [report(case, found) for case in cases if (found := explorer.findings(case))]
     assert cases
     assert not reports, "\n".join(reports)
+
+
+@pytest.mark.parametrize("name", ["replace-only-shard/config/25", "replace-only-shard/spare/28"])
+def test_an_interrupted_addition_leaves_no_shard_with_other_settings(name):
+    with Explorer() as explorer:
+        assert not explorer.findings(parse_case(name))

@@ -1,7 +1,10 @@
-"""Gives a shard that has just been added exactly the settings of its cluster.
+"""Gives a joining shard exactly the settings of its cluster.
 
 A replica set brings its own, which would stay in force while the routers report the cluster's. As
 in MongoDB, a cluster takes over the parameters of its first shard, so that a conversion keeps them.
+
+The config server does this before it registers the shard, so that an interruption leaves no shard
+with other settings. The router repeats it afterward, for a setting that was changed in between.
 """
 
 from __future__ import annotations
@@ -11,12 +14,12 @@ from typing import Final
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
-from psdb_server.peers.shards import Shard
+from psdb_wire.connectors import Peer
 
 _NEVER_SET: Final = Timestamp(0, 0)
 
 
-async def align_settings(config: Shard, shard: Shard, *, is_first: bool) -> None:
+async def align_settings(config: Peer, shard: Peer, *, is_first: bool) -> None:
     await _align_concerns(config, shard)
     await _align_parameters(config, shard, is_first=is_first)
     await _align_query_settings(config, shard, is_first=is_first)
@@ -30,7 +33,7 @@ async def align_settings(config: Shard, shard: Shard, *, is_first: bool) -> None
         )
 
 
-async def _align_concerns(config: Shard, shard: Shard) -> None:
+async def _align_concerns(config: Peer, shard: Peer) -> None:
     wanted, own = [
         await one.command("admin", {"getDefaultRWConcern": 1}) for one in (config, shard)
     ]
@@ -43,7 +46,7 @@ async def _align_concerns(config: Shard, shard: Shard) -> None:
         await shard.command("admin", {"setDefaultRWConcern": 1, **concerns})
 
 
-async def _align_parameters(config: Shard, shard: Shard, *, is_first: bool) -> None:
+async def _align_parameters(config: Peer, shard: Peer, *, is_first: bool) -> None:
     own = await _parameters(shard)
     for name, (is_set, value) in (await _parameters(config)).items():
         has_own, own_value = own.get(name, (False, None))
@@ -53,13 +56,13 @@ async def _align_parameters(config: Shard, shard: Shard, *, is_first: bool) -> N
             await shard.command("admin", {"setClusterParameter": {name: value}})
 
 
-async def _parameters(server: Shard) -> dict[str, tuple[bool, Document]]:
+async def _parameters(server: Peer) -> dict[str, tuple[bool, Document]]:
     """Return, for each cluster parameter, whether it has been set, and its value."""
     rows = (await server.command("admin", {"getClusterParameter": "*"}))["clusterParameters"]
     return {row.pop("_id"): (row.pop("clusterParameterTime") != _NEVER_SET, row) for row in rows}
 
 
-async def _align_query_settings(config: Shard, shard: Shard, *, is_first: bool) -> None:
+async def _align_query_settings(config: Peer, shard: Peer, *, is_first: bool) -> None:
     wanted, own = [
         (await _stored(one, "clusterParameters", "querySettings")).get("settingsArray", [])
         for one in (config, shard)
@@ -75,6 +78,6 @@ async def _align_query_settings(config: Shard, shard: Shard, *, is_first: bool) 
         await receiver.command("admin", command)
 
 
-async def _stored(server: Shard, collection: str, identifier: str) -> Document:
+async def _stored(server: Peer, collection: str, identifier: str) -> Document:
     reply = await server.command("config", {"find": collection, "filter": {"_id": identifier}})
     return next(iter(reply["cursor"]["firstBatch"]), {})
