@@ -1,9 +1,9 @@
-"""The server CPU time for an order of TPC-C, beside MongoDB.
+"""The orders per second of TPC-C, and the server CPU time for each, beside MongoDB.
 
     python bench/tpcc.py CHECKOUT [--mongod PATH] [--rounds N]
 
 `CHECKOUT` is one of mongodb-labs/py-tpcc. For PyMongo 4, the one call of `insert` in the driver of
-commit d6d4889 must become `insert_many`. The figure is the median ratio of alternating runs on
+commit d6d4889 must become `insert_many`. The figures are ratios of alternating runs on
 one-member replica sets. The cost of an order includes its share of the other transactions.
 """
 
@@ -21,7 +21,8 @@ import deployments
 from documents import server_pair
 from large import Server
 
-FLAGS = ["--warehouses=4", "--scalefactor=10", "--duration=20", "--clients=4"]
+SECONDS = 20
+FLAGS = ["--warehouses=4", "--scalefactor=10", f"--duration={SECONDS}", "--clients=4"]
 
 
 def run(checkout: Path, server: Server, phase: str) -> None:
@@ -37,31 +38,34 @@ def run(checkout: Path, server: Server, phase: str) -> None:
         raise SystemExit(done.stderr)
 
 
-def cost(checkout: Path, server: Server) -> float:
-    """Return the CPU seconds for each order of one run."""
+def measure(checkout: Path, server: Server) -> tuple[float, float]:
+    """Return the orders per second of one run, and the CPU milliseconds for each order."""
     count = server.client.tpcc.ORDERS.estimated_document_count
     before = count()
     server.measure("run", partial(run, checkout, server, "--no-load"))
     if not (orders := count() - before):  # the program hides the errors of its workers
         raise SystemExit("no order succeeded; run tpcc.py with one client and --stop-on-error")
-    return server.cpu.pop("run") / orders
+    return orders / SECONDS, 1000 * server.cpu.pop("run") / orders
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("checkout", type=Path)
     parser.add_argument("--mongod", type=Path, help="default: as for bench/versus.py")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=5)
     options = parser.parse_args()
     with server_pair(options.mongod or deployments.find_mongod()) as servers:
         for server in servers:
             run(options.checkout, server, "--no-execute")
-        ratios = []
+        ratios: dict[str, list[float]] = {"Orders per second": [], "CPU ms per order": []}
         for _ in range(options.rounds):
-            ours, theirs = (cost(options.checkout, server) for server in servers)
-            ratios.append(ours / theirs)
-            print(f"{ours * 1e3:.1f} ms / {theirs * 1e3:.1f} ms = {ratios[-1]:.2f}", flush=True)
-    print(f"Median: {statistics.median(ratios):.2f}")
+            results = [measure(options.checkout, server) for server in servers]
+            for name, ours, theirs in zip(ratios, *results, strict=True):
+                ratios[name].append(ours / theirs)
+                print(f"{name}: {ours:.1f} / {theirs:.1f} = {ours / theirs:.2f}", flush=True)
+    for name, found in ratios.items():
+        median = statistics.median(found)
+        print(f"{name}: {min(found):.2f} to {max(found):.2f}, median {median:.2f}")
 
 
 if __name__ == "__main__":
