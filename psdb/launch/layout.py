@@ -42,7 +42,7 @@ class Layout(Struct, frozen=True):
         if missing:
             raise ValueError(
                 f"{dbpath} contains a cluster that also has {', '.join(missing)}: start it with "
-                f"`psdb up {_flags(known)}` or higher counts, or use another --dbpath"
+                f"`psdb up {_flags(known)}` or higher counts and this --dbpath, or use another one"
             )
         data_directory.check(dbpath, "processes")
         taken = [process.port for process in known.values()]

@@ -280,7 +280,8 @@ class _Supervisor:
         roster.record(RealDisk(durable=False), layout.dbpath, self._member_names)
         return [
             *(f"Added the shard {layout.set_address(name)}" for name in added),
-            f"The cluster has {shards} shards. Its next start needs: psdb up {layout.flags}",
+            f"The cluster has {shards} shards. Its next start needs `psdb up {layout.flags}`, "
+            "with the same --dbpath and other flags.",
         ]
 
     def _reserve_port(self, taken: list[int]) -> int:
