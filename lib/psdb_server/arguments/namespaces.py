@@ -45,6 +45,11 @@ def check_new_collection_name(db: str, name: str) -> None:
         raise MongoError(Code.INVALID_NAMESPACE, f"cannot write to '{db}.{name}'")
 
 
+def series_name(name: str) -> str:
+    """Return the name of the time series for that of its buckets, and any other unchanged."""
+    return name.removeprefix(BUCKETS)
+
+
 def without_buckets(ns: str) -> str:
     """Return the namespace of the time series for that of its buckets, and any other unchanged."""
     return ns.replace(f".{BUCKETS}", ".", 1)

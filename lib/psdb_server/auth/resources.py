@@ -35,7 +35,7 @@ def matching_patterns(resource: Resource) -> list[Resource]:
         return [resource, ANY_RESOURCE]
     patterns = []
     if name.startswith(namespaces.BUCKETS):
-        series = name.removeprefix(namespaces.BUCKETS)
+        series = namespaces.series_name(name)
         patterns = [(BUCKETS + where, what) for where in (db, "") for what in (series, "")]
     elif not (name.startswith("system.") or (db == "local" and name.startswith("replset."))):
         patterns = [(db, "")] if db in _INTERNAL_DATABASES else [(db, ""), ALL_DATABASES]

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from psdb_base.errors import MongoError
-from psdb_server.arguments.namespaces import BUCKETS
+from psdb_server.arguments.namespaces import series_name
 from psdb_server.arguments.writes import bulk_namespaces
 from psdb_server.auth.accounts import Account, EffectiveRoles, Name
 from psdb_server.auth.grants import Access
@@ -54,7 +54,7 @@ def targets_of(request: Request) -> list[Target]:
 
 def placed_as(command: Command, name: str) -> str:
     """Return the collection whose placement a command uses: for a dump of buckets, their series."""
-    return name.removeprefix(BUCKETS) if command.is_query and not command.uses_others else name
+    return series_name(name) if command.is_query and not command.uses_others else name
 
 
 def written_namespaces(request: Request) -> list[Resource]:

@@ -64,7 +64,7 @@ class RetryImages(Struct, frozen=True):
         if self.unchanged is None:
             return True
         c, record = self.unchanged
-        has_intent = c.intents is not None and record.rid in c.intents.records
+        has_intent = c.has_write_intent(record.rid)
         return c.busy is None and not (c.dropped or has_intent) and c.get(record.rid) is record
 
     def added_to(self, runs: list[Run], applied: list[Applied]) -> list[Run]:

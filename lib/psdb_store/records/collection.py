@@ -247,6 +247,10 @@ class Collection:
         """Return the latest version of a record, or None if it does not exist."""
         return self.records.get(rid)
 
+    def has_write_intent(self, rid: int) -> bool:
+        """Return whether an open or prepared transaction has written a record."""
+        return self.intents is not None and rid in self.intents.records
+
     def get_all(self, rids: Sequence[int]) -> list[Record]:
         """Return the latest versions of those records that exist."""
         records = self.records

@@ -58,6 +58,10 @@ class ZoneMap(Struct, array_like=True):
         """Return a copy without the zones that only snapshots need."""
         return replace(self, zones={n: zone for n, zone in self.zones.items() if zone.count})
 
+    def zone_of(self, rid: int) -> int:
+        """Return the first record id of the zone that a record belongs to."""
+        return rid - rid % self.size
+
     def time_of(self, record: Record) -> bytes | None:
         """Return the key of a record's time, or None if that is not a date."""
         raw = record.raw
@@ -69,7 +73,7 @@ class ZoneMap(Struct, array_like=True):
 
     def changed(self, rid: int, record: Record | None) -> None:
         """Add or remove a record, as an `Observer`. A replaced version must be removed first."""
-        first = rid - rid % self.size
+        first = self.zone_of(rid)
         if record is None:
             self.zones[first] = replace(self.zones[first], count=self.zones[first].count - 1)
             return
@@ -82,7 +86,7 @@ class ZoneMap(Struct, array_like=True):
 
     def purge(self, rid: int, tombstones: KeysView[int]) -> None:
         """Drop the zone of a deleted record, if no snapshot can see a record in it."""
-        first = rid - rid % self.size
+        first = self.zone_of(rid)
         if (zone := self.zones.get(first)) is not None and not zone.count:
             if tombstones.isdisjoint(reversed(range(first, first + self.size))):
                 del self.zones[first]

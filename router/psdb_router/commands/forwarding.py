@@ -35,7 +35,7 @@ from psdb_router.commands.routed.writes import (
 from psdb_router.server import Router
 from psdb_router.transactions.sessions import with_body
 from psdb_router.writes.statements import Result
-from psdb_server.arguments.namespaces import BUCKETS, reads_statistics
+from psdb_server.arguments.namespaces import BUCKETS, reads_statistics, series_name
 from psdb_server.auth.targets import placed_as
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.command import Command, Handler, Request
@@ -144,7 +144,7 @@ async def _answer(request: Request[Router], route: Route, number: int = 1) -> An
 
 async def _resolve_buckets(request: Request[Router], name: str) -> str:
     """Redirect a request to the time series itself, unless the primary shard has all of it."""
-    series = name.removeprefix(BUCKETS)
+    series = series_name(name)
     placement = await request.node.routing.find(request.db, series)
     chunk_map = placement if isinstance(placement, ChunkMap) else placement.moved
     if chunk_map is None or "timeseriesFields" not in chunk_map.row:

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.namespaces import BUCKETS, check_collection_name, reads_statistics
+from psdb_server.arguments.namespaces import (
+    BUCKETS,
+    check_collection_name,
+    reads_statistics,
+    series_name,
+)
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.collections import PROFILE, VIEWS, check_writable_name, not_on_view
 from psdb_shardsvr.member import Member
@@ -35,7 +40,7 @@ def _without_buckets(request: Request[Member], name: str) -> str:
     Raises CommandNotSupported (115) for any other use of the buckets.
     """
     db = request.db
-    collection = request.node.storage.collection(db, name.removeprefix(BUCKETS))
+    collection = request.node.storage.collection(db, series_name(name))
     if collection is not None and collection.is_timeseries:
         if reads_statistics(request.body):
             return collection.name

@@ -35,11 +35,6 @@ SLEEP: Final = "ttlMonitorSleepSecs"
 UNIT_DOCUMENTS: Final = 128
 
 
-def _has_write_intent(collection: Collection, rid: int) -> bool:
-    """Return whether a transaction has a write intent on a record. The next pass retries it."""
-    return collection.intents is not None and rid in collection.intents.records
-
-
 class TtlMonitor:
     """The background task that deletes expired documents.
 
@@ -171,8 +166,8 @@ class TtlMonitor:
             unit = self._storage.engine.unit("ttl")
             for rid in dict.fromkeys(rid for _key, rid in found):
                 record = collection.get(rid)
-                if record is None or _has_write_intent(collection, rid):
-                    continue
+                if record is None or collection.has_write_intent(rid):
+                    continue  # the next pass retries a record that a transaction holds
                 if not self._is_orphan(collection, record):
                     unit.delete(collection, record)
                     self.deleted += 1

@@ -102,7 +102,7 @@ class MigratingRange:
         record = self.collection.by_id(self.collection.id_key(identifier))
         if record is None or not self.holds(record.document()):
             return False
-        return self.collection.intents is None or record.rid not in self.collection.intents.records
+        return not self.collection.has_write_intent(record.rid)
 
 
 class MigrationSource(SectionHolder):

@@ -90,7 +90,7 @@ def _matches(query: Query, zone_map: ZoneMap, chosen: set[int], work: Work) -> l
         before, records = scan.docs_examined, scan.pull(PULL_MAX)
         work.documents += scan.docs_examined - before
         # After deletions, a scan can pass the end of a span. Another round reads those records.
-        records = [one for one in records if one.rid - one.rid % zone_map.size in chosen]
+        records = [one for one in records if zone_map.zone_of(one.rid) in chosen]
         work.spend(len(records))
         found += work.hold(records)
         pace(PULL_MAX)

@@ -18,7 +18,7 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec, bson_column
 from psdb_base.errors import Code, MongoError
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
-from psdb_server.arguments.namespaces import BUCKETS
+from psdb_server.arguments.namespaces import BUCKETS, series_name
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.access import CollectionAccess
@@ -63,7 +63,7 @@ def time_series_of(collections: CollectionAccess, request: Request) -> Collectio
     name = request.target
     if type(name) is not str or not name.startswith(BUCKETS):
         return None
-    found = collections.get(request.op, request.db, name.removeprefix(BUCKETS))
+    found = collections.get(request.op, request.db, series_name(name))
     if found is None or not found.is_timeseries:
         return None
     args = request.args

@@ -241,10 +241,10 @@ class _Search:
         Those determine the order of the groups. The oldest match may have arrived late, but any
         that arrived before it has a time within the bounds of the zones up to its own.
         """
-        if self._zone_map is None or series.descending[-1]:
+        if (zone_map := self._zone_map) is None or series.descending[-1]:
             raise AbandonedError
-        size, known = self._zone_map.size, self._zone_map.zones
-        self.work.budget += size  # each series is read at least to the end of a zone
+        known = zone_map.zones
+        self.work.budget += zone_map.size  # each series is read at least to the end of a zone
         firsts = sorted(known)
         highs = dict(zip(firsts, accumulate([known[n].high for n in firsts], max), strict=True))
         found: list[Record] = []
@@ -254,7 +254,7 @@ class _Search:
                 self.work.spend(len(pairs) / _KEYS_PER_FETCH)
                 for key, rid in sorted(pairs, key=rid_of_entry):
                     if (first is None or rid < first.rid) and (match := series.fetch([(key, rid)])):
-                        first, end = match[0], highs.get(rid - rid % size, b"") + PREFIX_END
+                        first, end = match[0], highs.get(zone_map.zone_of(rid), b"") + PREFIX_END
                 if pairs[-1][0] >= prefix + end:
                     break
             if first is not None:
