@@ -270,9 +270,9 @@ CASES = {
         on="series",
     ),
     "seriesScan": pipeline(
-        "Sum one series of 60,000 measurements after a restart",
+        "Count one series of 60,000 measurements after a restart",
         match(**{"m.g": 7}),
-        total(),
+        {"$count": "n"},
         on="series",
     )._replace(cold=True),
     "zoneMap": pipeline(
