@@ -154,7 +154,7 @@ def _polling(results: Results) -> list[str]:
         "`top` and the lists of names grow with their replies. `dbStats` and `listDatabases` add "
         "up the size of each collection. The `count` of the oplog is exact, so "
         "it reads the entries that it has not counted since startup; `collStats` reads none. "
-        "`bench/README.md` lists the periodic tasks."
+        "`bench/README.md` lists the periodic tasks and the queries of `config.chunks`."
     )
     head = ("Request", "At first", "100,000 documents", "3,000 collections", "MongoDB")
     return ["## Monitoring", method, table(head, rows), growth]
@@ -193,8 +193,22 @@ def _series(results: Results) -> list[str]:
         "first read of its history decompresses most blocks. A delete or an update reads, verifies "
         "and logs each measurement, and changes its index entry."
     )
+    unbounded = (
+        "Some bounded queries still read the whole history: those with a hint or a sort on "
+        "`$natural`, and a sort on a renamed time field. So can a `$lookup` without an index on "
+        "its path: if the time series is sharded or on another shard, if another index serves the "
+        "sub-pipeline, or if the series are short or there is no `metaField`. An index on the join "
+        "path and the time avoids that."
+    )
     queries = table(("Query", "First", "Repeated"), [*rows, ["Geometric mean", *means]])
-    return ["## Time series", method, queries, table(("Work", "Ratio"), others), remaining]
+    return [
+        "## Time series",
+        method,
+        queries,
+        table(("Work", "Ratio"), others),
+        remaining,
+        unbounded,
+    ]
 
 
 def _cold_reads() -> dict[str, float]:

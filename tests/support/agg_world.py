@@ -41,6 +41,7 @@ class MemorySpill:
 
 
 class MemoryForeign:
+    time_series = None
     query_cost = 1
     survives_errors = True
     examined = 0

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
 from bson.objectid import ObjectId
+from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
@@ -38,6 +39,17 @@ class EncodedBatch(list[Any]):
     documents: Batch | None = None
 
 
+class TimeSeries(Struct, frozen=True):
+    """What a join needs to know of a time series.
+
+    Attributes:
+        selects_long_series: Whether a path is in the metadata, and series are worth a query each.
+    """
+
+    time_field: str
+    selects_long_series: Callable[[str], bool]
+
+
 class ForeignSource(Protocol):
     """Another collection or view, as read by `$lookup`, `$graphLookup` and `$unionWith`.
 
@@ -52,6 +64,11 @@ class ForeignSource(Protocol):
     @property
     def examined(self) -> int:
         """A counter that every query raises by the documents and index entries that it examines."""
+        ...
+
+    @property
+    def time_series(self) -> TimeSeries | None:
+        """Its description, if this is a time series on the server that runs the stage."""
         ...
 
     async def size(self) -> int | None:

@@ -54,6 +54,11 @@ class ZoneMap(Struct, array_like=True):
     size: int
     zones: dict[int, Zone] = {}
 
+    @property
+    def has_only_dates(self) -> bool:
+        """Whether the time of every record is known to be a date."""
+        return all(zone.low for zone in self.zones.values())
+
     def latest(self) -> ZoneMap:
         """Return a copy without the zones that only snapshots need."""
         return replace(self, zones={n: zone for n, zone in self.zones.items() if zone.count})

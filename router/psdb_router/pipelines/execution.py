@@ -174,6 +174,7 @@ def _needs_shard(feature: str) -> MongoError:
 class RouterForeign:
     """The `ForeignSource` through which `$lookup` and similar stages read from the shards."""
 
+    time_series = None
     query_cost = 2
 
     def __init__(self, ports: RouterPorts, db: str, name: str) -> None:

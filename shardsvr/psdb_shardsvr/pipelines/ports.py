@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from bson.objectid import ObjectId
@@ -19,7 +19,7 @@ from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.joins.subqueries import equals_any, may_serve, order_of_index
 from psdb_query.stages.model import Run, empty
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import Batch
+from psdb_query.stages.ports import Batch, TimeSeries
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
@@ -40,6 +40,7 @@ from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.geo_near import geo_index
 from psdb_shardsvr.reads.read import Read, read_of
 from psdb_shardsvr.reads.read_plan import ReadPlan
+from psdb_shardsvr.reads.series_scans import selects_long_series
 from psdb_shardsvr.reads.source import Source
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.sharding.scope import Scope
@@ -268,6 +269,12 @@ class Foreign:
     @property
     def examined(self) -> int:
         return sum(self._ports.op.examined())
+
+    @property
+    def time_series(self) -> TimeSeries | None:
+        if (collection := self._collection) is None or collection.zone_map is None:
+            return None
+        return TimeSeries(collection.zone_map.field, partial(selects_long_series, collection))
 
     async def size(self) -> int:
         return 0 if (collection := self._collection) is None else collection.count

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from operator import itemgetter
 from typing import Final
 
 from psdb_base.documents import order
@@ -14,7 +16,7 @@ from psdb_shardsvr.planning.execution import PULL_MAX
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.series import AbandonedError, Work
 from psdb_store.records.record import Record
-from psdb_store.records.zone_map import ZoneMap
+from psdb_store.records.zone_map import Zone, ZoneMap
 
 _GAP_ZONES_MIN: Final = 16
 """Scanning the columns of fewer zones costs less than starting another batch after them."""
@@ -29,7 +31,16 @@ def zones_of(zone_map: ZoneMap, predicates: Predicates) -> list[int] | None:
     bounds = index_bounds(predicates, [IndexField(zone_map.field)])
     if not bounds.is_useful or not (ranges := key_ranges(bounds.fields, [FieldEncoding()]).ranges):
         return None
-    return zone_map.overlapping(ranges[0][0], ranges[-1][1])
+    zones = zone_map.overlapping(ranges[0][0], ranges[-1][1])
+    if len(ranges) == 1:
+        return zones
+    known = zone_map.zones.copy()
+
+    def overlaps(zone: Zone) -> bool:
+        low, _ = ranges[bisect_right(ranges, zone.low, key=itemgetter(1))]
+        return low <= zone.high
+
+    return [first for first in paced(zones) if overlaps(known[first])]
 
 
 @pausable

@@ -18,6 +18,7 @@ from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import REPLY_BATCH_BYTES_MAX
 from psdb_base.scheduling.pausing import PAUSE_STEPS, pace, paced, pausable
 from psdb_query.context import Env
+from psdb_query.filters.conditions import can_fail
 from psdb_query.sorting import Sorter
 from psdb_query.stages.model import NOTHING
 from psdb_query.stages.sort import SortStage
@@ -378,6 +379,8 @@ def _defer_filter(plan: ReadPlan) -> ReadPlan | None:
     read, chosen = plan.read, plan.planned.query.filter
     if read.limit is not None and read.sort is None:
         defers = chosen.has_expression
+        if defers and plan.source.state.collection.is_timeseries:  # its scan skips by the filter
+            defers = can_fail(chosen.tree, read.env)
     else:  # a report of scans must show the filter
         is_reported = chosen.context.report_scan is not None
         defers = chosen.is_scripted and not is_reported and may_vectorize(plan.planned.query)

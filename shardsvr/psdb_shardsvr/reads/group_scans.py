@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.paths import array_index
 from psdb_base.scheduling.pausing import paced, pausable
+from psdb_query.accumulators.core import Accumulator, Ranking
 from psdb_query.filters import tree
 from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.grouping.group import GroupStage
@@ -18,6 +19,7 @@ from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.source import Source
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
+from psdb_store.records.zone_map import ZoneMap
 
 
 def may_read_keys(source: Source, read: Read) -> bool:
@@ -94,7 +96,7 @@ def _group_of(read: Read) -> GroupStage | None:
 
 
 @pausable
-def needs_of(read: Read) -> tuple[GroupEnds, Sorter | None] | None:
+def needs_of(read: Read, zone_map: ZoneMap | None = None) -> tuple[GroupEnds, Sorter | None] | None:
     """Return what that `$group` needs of each group, and in which order of its own."""
     if (stage := _group_of(read)) is None:
         return None
@@ -106,7 +108,7 @@ def needs_of(read: Read) -> tuple[GroupEnds, Sorter | None] | None:
         return None  # beside a constant, null and a missing field are different keys
     counts, sorters = {False: 0, True: 0}, {}
     for accumulator in paced(stage.accumulators.values()):
-        if (ranking := accumulator.ranking) is None:
+        if (ranking := accumulator.ranking or _by_time(accumulator, read, zone_map)) is None:
             return None
         counts[ranking.last] = max(counts[ranking.last], ranking.n)
         sorters[ranking.sorter and repr(ranking.sorter.spec)] = ranking.sorter
@@ -118,6 +120,17 @@ def needs_of(read: Read) -> tuple[GroupEnds, Sorter | None] | None:
             return None
     # The first document also provides the `_id`, whose number type or case may vary in a group.
     return GroupEnds(paths, max(counts[False], 1), counts[True]), next(iter(sorters.values()), None)
+
+
+@pausable
+def _by_time(accumulator: Accumulator, read: Read, zone_map: ZoneMap | None) -> Ranking | None:
+    """Return the ranking for `$min` or `$max` of the time, which for dates is that of a sort."""
+    if zone_map is None or accumulator.name not in ("$max", "$min"):
+        return None
+    if [each.path for each in accumulator.operands] != [zone_map.field]:
+        return None
+    sort = compile_sort({zone_map.field: 1}, read.context)
+    return Ranking(sort, 1, last=accumulator.name == "$max") if zone_map.has_only_dates else None
 
 
 def may_be_positional(path: str) -> bool:

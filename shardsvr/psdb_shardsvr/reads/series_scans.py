@@ -40,6 +40,8 @@ from psdb_shardsvr.reads.group_scans import may_be_positional, needs_of
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_store.indexes.index import Index
+from psdb_store.indexes.keys import component
+from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
 _DOCUMENTS_MIN: Final = 512
@@ -82,6 +84,22 @@ def narrowed(plan: ReadPlan, page: Callable[[Read], Read | None]) -> ReadPlan:
     if better is None:
         return plan
     return replace(plan, access=Plan(query, _with_scan(access.winner, better)))
+
+
+@pausable
+def selects_long_series(collection: Collection, path: str) -> bool:
+    """Return whether a path is in the metadata, and the oldest or the newest series is long."""
+    meta = collection.options["timeseries"].get("metaField")
+    if meta is None or not is_within(path, [meta]):
+        return False
+    samples = [*collection.scan(None, 1), *collection.scan(None, 1, reverse=True)]
+    for index in filter(_is_complete, ready_indexes(collection)):
+        field, direction = next(iter(index.key_pattern.items()))
+        for record in samples if field == meta else ():
+            key = component(record.peek().get(meta), direction, index.collation)
+            if index.count(key, key + PREFIX_END) >= _SCANNED_PER_SERIES:
+                return True
+    return False
 
 
 def _is_replaceable(plan: ReadPlan, scan: nodes.Node) -> bool:
@@ -194,11 +212,22 @@ class _Search:
         return any(type(record.peek().get(self._meta)) is dict for record in latest)
 
     @pausable
+    def _needs(self) -> tuple[GroupEnds, Sorter | None] | None:
+        """Like `needs_of`, also for `distinct`, and for a top-k sort that starts with metadata."""
+        read, path = self._read, self._query.distinct
+        if path is not None:
+            return GroupEnds((path,), 1, 0), None
+        if read.sort is None or read.limit is None or read.sort.needs_meta:
+            return needs_of(read, self._zone_map)
+        if self._meta is None or not is_within(read.sort.parts[0].path, [self._meta]):
+            return None
+        return GroupEnds((), read.skip + read.limit, 0), None
+
+    @pausable
     def _group_ends(self) -> nodes.Node | None:
         """A group consists of whole series, so its ends are among theirs."""
         read, path = self._read, self._query.distinct
-        needs = needs_of(read) if path is None else (GroupEnds((path,), 1, 0), None)
-        if needs is None:
+        if (needs := self._needs()) is None:
             return None
         ends, sort = needs[0], read.sort or needs[1]
         if (read.sort and needs[1]) or (ends.last if sort is None else sort.needs_meta):

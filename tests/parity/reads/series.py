@@ -30,7 +30,8 @@ _VALUES = (1, 2, "a", "B", None)
 def thresholds(rng):
     """Choose values with which a few documents use the optimizations."""
     own = [name for name in THRESHOLDS if ".series" in name or ".zone" in name]
-    return {name: rng.choice(THRESHOLDS[name]) for name in own}
+    queries = {"psdb_query.stages.joins.full_read.QUERY_WORK": rng.choice((1, 64))}
+    return {name: rng.choice(THRESHOLDS[name]) for name in own} | queries
 
 
 def _time(seconds):
@@ -126,31 +127,53 @@ class SeriesScenario:
         indexed = (listed, listed, {"$or": [listed, listed]})
         return Weighted((1, {}), (2, indexed), (4, {"...": Repeat(condition, 1, 2)}))
 
+    def _join(self, by_time):
+        """Return the grammar of a pipeline that joins the series to a few documents."""
+        recent = {RANGES: ["$t", "$$t"]}
+        same = {"$eq": [("$m.a", "$m.o.x"), "$$a"]}
+        correlated = {"$expr": (recent, same, {"$and": [same, recent]})}
+        ordered = [{"$sort": by_time}, {"$limit": (1, 3)}]
+        rest = self._source.random.choice([ordered, ordered if self.sharded else []])
+        constant = ({"t": {RANGES: self._any_time}}, self._filter())
+        matches = Repeat({"$match": (correlated, constant)}, 0, 2)
+        lookup = {
+            "from": "series",
+            "...": ({}, {"localField": _META, "foreignField": _META}),
+            "let": {"a": "$m.a", "t": "$t"},
+            "pipeline": [matches, *rest, {"$project": {"n": 1}}],
+            "as": "found",
+        }
+        return [{"$sort": {"n": _WAY}}, {"$limit": (1, 4)}, {"$lookup": lookup}]
+
     def _read(self, name):
         last = {"n": _WAY} if self.sharded else {"v?": _WAY}
         by_time, size = {"t": _WAY, **last}, (1, 1, 2, 7)
+        if self._source.chance(0.15):  # a join cannot override the collation of a time series
+            stages = self._source.expand(self._join(by_time))
+            return {"aggregate": "ordinary", "pipeline": stages, "cursor": {}}
         sort = (by_time, {("m", "m.a"): _WAY, **by_time})
         key = ("$m", "$m.a", "$m.a", "$m.tags", None, {"a": ("$m", "$m.a"), "x": "$m.o.x"})
         end = ({("$first", "$last"): "$n"}, {("$firstN", "$lastN"): {"input": "$n", "n": size}})
         top = {("$topN", "$bottomN"): {"sortBy": sort, "output": "$n", "n": size}}
-        unsorted = (top, {"$sum": "$v"}, *[end] * (not self.sharded))
+        unsorted = (
+            top,
+            {"$sum": "$v"},
+            {("$max", "$min"): ("$t", "$t", "$v")},
+            *[end] * (not self.sharded),
+        )
         stages = (
             [{"$sort": sort}, {"$group": {"_id": key, "x": end, "y?": end}}],
             [{"$sort": sort}, {"$group": {"_id": key, "x": {"$first": "$$ROOT"}}}],
             [{"$group": ({"_id": key}, {"_id": key, "x": unsorted})}],
-            [
-                Repeat({"$unset": "m"}, 0, 1),
-                {"$sort": by_time},
-                {"$skip": (0, 2)},
-                {"$limit": size},
-            ],
+            [Repeat({"$unset": "m"}, 0, 1), {"$sort": sort}, {"$skip": (0, 2)}, {"$limit": size}],
             [({"$count": "n"}, {"$sort": sort}, {"$project": {"n": 1}})],
+            *[[{"$limit": size}]] * (not self.sharded),
         )
         match = self._filter()
         pipeline = [{"$match": match}, *self._source.random.choice(stages)]
         command = Weighted(
             (8, {"aggregate": name, "pipeline": pipeline, "cursor": {}}),
-            (2, {"find": name, "filter": match, "sort": by_time, "limit": size, "skip?": 1}),
+            (2, {"find": name, "filter": match, "sort": sort, "limit": size, "skip?": 1}),
             (2, {"find": name, "filter": match, "batchSize?": 3}),
             (1, {"count": name, "query": match, "limit?": 5}),
             (1, {"distinct": name, "key": _META, "query": match}),

@@ -72,6 +72,7 @@ BY_TIME = [
     ([HOST, {"$match": {"t": {"$gte": ago(2)}}}], [22, 12, 2]),
     ([{"$match": {"t": {"$gt": ago(101), "$lte": ago(100)}}}], [1000, 1001, 1002, 1003]),
     ([{"$match": {"$expr": {"$gte": ["$t", ago(0)]}}}], [0, 1, 2, 3]),
+    ([{"$match": {"$expr": {"$gte": ["$t", ago(0)]}}}, {"$limit": 2}], [0, 1]),
     ([LATEST, {"$limit": 5}], [0, 1, 2, 3, 10]),
     ([HOST, LATEST, {"$skip": 1}, {"$limit": 2}], [12, 22]),
     ([{"$match": {"v": {"$gt": 22}}}, LATEST, {"$limit": 1}], [23]),
@@ -83,14 +84,18 @@ SORTED_GROUPS = [
     ([LATEST, FIRST], [0, 1, 2, 3]),
     ([{"$sort": {"t": 1}}, LAST], [0, 1, 2, 3]),
 ]
+LAST_SEEN = {"$group": {"_id": "$m.host", "v": {"$max": "$t"}}}
 BY_SERIES = [
+    ([LAST_SEEN, {"$set": {"v": {"$toLong": "$v"}}}], [END_MS] * HOSTS),
+    ([{"$sort": {"m.host": -1, "t": -1}}, {"$skip": 1}, {"$limit": 2}], [13, 23]),
     ([TOP, {"$sort": {"v": 1}}], [0, 1, 2, 3]),
     ([{"$group": {"_id": "$m.host"}}, {"$set": {"v": "$_id"}}, {"$sort": {"v": 1}}], [0, 1, 2, 3]),
     ([{"$match": {"m.host": 9}}], []),
 ]
+DISTANT_TIMES = ([{"$match": {"t": {"$in": [ago(0), ago(100 * SHORT)]}}}], [0, 1, 2, 3])
 READS = {
     "series": BY_TIME + SORTED_GROUPS + BY_SERIES,
-    "without_meta": BY_TIME,
+    "without_meta": [*BY_TIME, DISTANT_TIMES],
     "ordinary": SORTED_GROUPS,
 }
 
@@ -109,6 +114,45 @@ def test_ten_times_the_history_examines_no_more(member, kind):
         assert short == long == expected, stages
         assert work["documents"] <= before["documents"] < HOSTS * SHORT, stages
         assert work["keys"] <= before["keys"], stages
+
+
+BY_HOST = {"localField": "_id", "foreignField": "m.host"}
+SAME_HOST = {"$match": {"$expr": {"$eq": ["$m.host", "$$host"]}}}
+SINCE = {"$match": {"$expr": {"$gte": ["$t", "$$since"]}}}
+JOINS = [
+    (BY_HOST, [LATEST, {"$limit": 2}], [[1, 11], [2, 12]]),
+    (BY_HOST, [{"$match": {"t": {"$gte": ago(1)}}}], [[11, 1], [12, 2]]),
+    (BY_HOST, [SINCE], [[11, 1], [22, 12, 2]]),
+    ({}, [SAME_HOST, LATEST, {"$limit": 1}], [[1], [2]]),
+    ({}, [SAME_HOST, SINCE], [[11, 1], [22, 12, 2]]),
+]
+
+
+def joined(member, name, equality, stages):
+    let = {"host": "$_id", "since": "$since"}
+    lookup = {"from": name, "let": let, "pipeline": stages, "as": "v", **equality}
+    return member.values("hosts", {"$lookup": lookup}, {"$set": {"v": "$v.v"}})
+
+
+def test_a_join_that_bounds_the_time_examines_no_more_of_a_longer_history(member):
+    member.run(insert="hosts", documents=[{"_id": n, "since": ago(n)} for n in (1, 2)])
+    for name, steps in (("short", SHORT), ("long", 10 * SHORT)):
+        member.run(create=name, timeseries=WITH_META)
+        member.run(insert=name, documents=history(steps))
+    member.run(create="view", viewOn="long", pipeline=[{"$set": {"unit": "C"}}])
+    for (*join, expected), name in itertools.product(JOINS, ("long", "view")):
+        (short, before), (long, work) = (joined(member, each, *join) for each in ("short", name))
+        assert short == long == expected, join
+        assert work["documents"] <= before["documents"] < SHORT, join
+
+
+def test_a_join_whose_queries_skip_nothing_changes_to_a_full_read(member):
+    member.run(insert="hosts", documents=[{"_id": 10 * n} for n in range(50)])
+    member.run(create="c", timeseries=WITH_META)
+    member.run(insert="c", documents=[each | {"m": {"host": each["v"]}} for each in history(SHORT)])
+    values, work = joined(member, "c", {}, [SAME_HOST, {"$match": {"t": {"$lte": ago(0)}}}])
+    assert values == [[10 * n] for n in range(50)]
+    assert work["documents"] < 3 * HOSTS * SHORT
 
 
 def test_a_page_with_a_tie_breaker_reads_only_the_ends_of_its_series(member):

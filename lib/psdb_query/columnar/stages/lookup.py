@@ -12,7 +12,8 @@ from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materi
 from psdb_query.columnar.stages.unwind import Unwind
 from psdb_query.stages.batch_sizes import BatchSizer, memory_of
 from psdb_query.stages.joins.lookup import LookupStage
-from psdb_query.stages.joins.lookup_plans import Join, RandomViewJoin, plan_join
+from psdb_query.stages.joins.lookup_plans import Join, RandomViewJoin
+from psdb_query.stages.joins.planner import plan_join
 from psdb_query.stages.model import Run
 from psdb_query.stages.ports import Batch
 

@@ -80,6 +80,10 @@ class FullRead:
         """The work that the queries have needed for a key that was not cached."""
         return self._spent / max(self._served, 1)
 
+    def expected(self, waiting: int) -> float:
+        """Return the work of the queries so far, and of those for `waiting` new keys."""
+        return self._spent + waiting * self.mean
+
     @contextmanager
     def counting(self, served: int = 1) -> Iterator[None]:
         """Count the queries that a block makes for some keys that were not cached."""
@@ -104,7 +108,7 @@ class FullRead:
     async def is_due(self, waiting: int) -> bool:
         """Return whether to call `attempt`. The expected work of `waiting` new keys counts too."""
         # The read is a query itself, and so is a router's request for the size.
-        self._expected = self._spent + waiting * self.mean - 2 * self._query_work
+        self._expected = self.expected(waiting) - 2 * self._query_work
         self._waiting = waiting
         if not self._is_open or self._expected <= self._least or self._prefers_filtered_scans:
             return False
@@ -156,7 +160,7 @@ class FullRead:
         joined = [self._run.ports.foreign(*ns) for each in stages for ns in each.foreign]
         if joined and not is_last:
             return None
-        self._is_open = self._foreign.survives_errors or not any(map(_can_fail, stages))
+        self._is_open = self._foreign.survives_errors or not any(map(stage_can_fail, stages))
         if self._is_open and "filteredHashJoin" not in self._context.disabled:
             with self._optional():
                 self._hashing_work = await self._work_of_hashing(stages)
@@ -188,7 +192,7 @@ class FullRead:
             self.give_up()
 
 
-def _can_fail(stage: Stage) -> bool:
+def stage_can_fail(stage: Stage) -> bool:
     if isinstance(stage, MatchStage):
         return can_fail(stage.filter.tree)
     if isinstance(stage, GroupStage):

@@ -20,7 +20,8 @@ from psdb_query.sizes import size_of, sizes_of
 from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_query.stages.foreign import lookup_source, parse_error
 from psdb_query.stages.joins.lookahead import Lookahead
-from psdb_query.stages.joins.lookup_plans import Join, plan_join
+from psdb_query.stages.joins.lookup_plans import Join
+from psdb_query.stages.joins.planner import plan_join
 from psdb_query.stages.meta import MetaBatch, cut, envs
 from psdb_query.stages.model import (
     BATCH_DOCUMENTS,

@@ -8,6 +8,8 @@
 - An uncorrelated sub-pipeline, which uses no `let` variable and nothing random, runs once.
 - For a correlated sub-pipeline, the result of the stages before the first use of a variable is
   cached. If it exceeds the memory limit, the whole sub-pipeline runs for each document.
+- A sub-pipeline that bounds the time of a time series runs as a query for each local document,
+  until those would cost more than one of the above. An uncorrelated bound narrows their scan.
 - A nested loop runs a query for each local document. It is the reference for the others, and
   serves a correlated search, whose metadata a cache would lose.
 
@@ -53,6 +55,7 @@ from psdb_query.stages.joins.full_read import (
     FILTERED_VALUES_MAX,
     QUERY_WORK,
     FullRead,
+    stage_can_fail,
 )
 from psdb_query.stages.joins.hash_join import (
     HashTable,
@@ -68,7 +71,8 @@ from psdb_query.stages.joins.subqueries import (
     has_many_matches,
     restricted,
 )
-from psdb_query.stages.joins.views import ExpandedView, open_foreign
+from psdb_query.stages.joins.time_bounds import selects_long_series, skips_by_time
+from psdb_query.stages.joins.views import ExpandedView
 from psdb_query.stages.model import Run, StageContext, collect, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource
@@ -141,6 +145,22 @@ class Join:
             )
             for doc, env in zip(batch, envs, strict=True)
         ]
+
+    async def bounded_by_time(self) -> Join:
+        """Return the algorithm to use if `foreign` is a time series, or a view of one."""
+        return self
+
+    async def _after_view(self, *stages: Document) -> Pipeline:
+        view = await self.foreign.view() or self._full_scan
+        return compile_slice(self._stage, [*view.spec, *stages])
+
+    async def _skips_by_time(self, stages: Iterable[Document]) -> bool:
+        """Return whether a query with the equality and some stages skips a series' history."""
+        if self._pipeline.needs_index or self._pipeline.source_stage is not None:
+            return False
+        equality: list[Document] = [{"$match": {self._path: 0}}] if self._path else []
+        query = await self._after_view(*equality, *stages)
+        return await skips_by_time(self.foreign, query) and self._context.uses("seriesScan")
 
     @property
     def _full_scan(self) -> Pipeline:
@@ -281,34 +301,42 @@ class RandomViewJoin(Join):
     _variables = None
 
 
-async def plan_join(stage: JoinStage, run: Run) -> Join:
-    if not stage.collection:
-        return _algorithm(stage, run)
-    foreign = await open_foreign(run, stage.context, stage.database, stage.collection)
-    view = await foreign.view()
-    is_random = view is not None and view.dependencies.is_random
-    join = RandomViewJoin(stage, run) if is_random else _algorithm(stage, run)
-    join.foreign = foreign
-    return join
+class TimeSeriesJoin(Join):
+    """A nested loop that changes to `fallback` if its queries would cost more than a full read."""
+
+    def __init__(self, stage: JoinStage, run: Run, fallback: Join) -> None:
+        super().__init__(stage, run)
+        self.foreign, self._fallback = fallback.foreign, fallback
+        self._has_fallen_back = False
+
+    async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
+        results = [] if self._has_fallen_back else await self._by_queries(batch, envs)
+        if (done := len(results)) < len(batch):
+            other, self._has_fallen_back = self._fallback, True
+            other.local = self.local
+            results += await other.matches(batch[done:], envs[done:])
+            self.block_documents, self.builds_results = other.block_documents, other.builds_results
+        return results
+
+    async def _by_queries(self, batch: Batch, envs: list[Env]) -> list[Batch]:
+        """Join the leading documents of a batch, for as long as queries are cheaper."""
+        values = [local_values(doc, self._parts) if self._path else [] for doc in batch]
+        bound = list(map(self._stage.bind, batch, envs))
+        size, work = await self.foreign.size() or 0, self._full_read
+        results = []
+        for env, own, waiting in zip(
+            bound, values, self._waiting_queries(bound, values), strict=True
+        ):
+            if waiting:
+                if work.expected(waiting) >= size:
+                    break
+                work.count_query()
+            with work.counting(bool(waiting)):
+                results.append(await self._subquery(env, self._path, own))
+        return results
 
 
-def _algorithm(stage: JoinStage, run: Run) -> Join:
-    pipeline, uses = stage.pipeline, stage.context.expressions.uses
-    is_search = pipeline is not None and pipeline.is_search
-    if pipeline is not None and stage.equality is None:
-        written = enumerate(pipeline.stage_dependencies)
-        at = next((at for at, each in written if _varies(each, stage)), None)
-        if at is None and uses("uncorrelatedCache"):
-            return UncorrelatedJoin(stage, run)
-        return Join(stage, run) if at is None or is_search else CorrelatedJoin(stage, run, at)
-    if is_search or not uses("hashJoin"):
-        return Join(stage, run)
-    if not stage.collection:
-        return DocumentsJoin(stage, run)
-    return (EqualityPipelineJoin if pipeline and pipeline.stages else EqualityJoin)(stage, run)
-
-
-def _varies(needs: Dependencies, stage: JoinStage) -> bool:
+def varies(needs: Dependencies, stage: JoinStage) -> bool:
     """Return whether a stage of the sub-pipeline must run again for each local document."""
     return needs.reads_any(stage.let) or needs.is_random
 
@@ -333,6 +361,7 @@ class EqualityJoin(Join):
     def __init__(self, stage: JoinStage, run: Run) -> None:
         super().__init__(stage, run)
         self._mode = "index"
+        self._scan_filters: list[Document] = []
         self._table: HashTable | None = None
         self._cache: dict[Any, Batch] = {}
         self._cache_bytes = 0
@@ -489,7 +518,7 @@ class EqualityJoin(Join):
     async def _scan(
         self, keys: set[Any] | None, bytes_max: float, *leading: Document
     ) -> HashTable | None:
-        source = self._read_all([*leading], self._pipeline)
+        source = self._read_all([*leading, *self._scan_filters], self._pipeline)
         return await self._new_table().load(source, self._run, keys, bytes_max)
 
 
@@ -503,6 +532,16 @@ class EqualityPipelineJoin(EqualityJoin):
         written = zip(self._pipeline.spec, self._pipeline.stage_dependencies, strict=False)
         filters = takewhile(lambda each: "$match" in each[0] and not each[1].names, written)
         self._prefix = [spec for spec, _ in filters]
+
+    async def bounded_by_time(self) -> Join:
+        # The scan applies its filters to documents that no local document may need.
+        is_safe = not any(map(stage_can_fail, compile_slice(self._stage, self._prefix).stages))
+        if is_safe and await self._skips_by_time(self._prefix):
+            self._scan_filters = self._prefix
+        elif selects_long_series(self.foreign, self._path):  # otherwise a filtered scan is cheaper
+            if await self._skips_by_time(self._pipeline.spec):
+                return TimeSeriesJoin(self._stage, self._run, self)
+        return self
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         values = [local_values(doc, self._parts) for doc in batch]
@@ -545,7 +584,7 @@ class DocumentsJoin(Join):
         spec = list(self._pipeline.spec)
         self._generator = compile_slice(stage, spec[:1])
         self._rest = compile_slice(stage, spec[1:])
-        self._is_correlated = _varies(self._generator.dependencies, stage)
+        self._is_correlated = varies(self._generator.dependencies, stage)
         self._generated: HashTable | None = None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
@@ -580,7 +619,7 @@ class UncorrelatedJoin(Join):
 
 
 class CorrelatedJoin(Join):
-    """Runs a sub-pipeline whose stage `at`, as written, is the first that `_varies`."""
+    """Runs a sub-pipeline whose stage `at`, as written, is the first that `varies`."""
 
     def __init__(self, stage: JoinStage, run: Run, at: int) -> None:
         super().__init__(stage, run)
@@ -598,6 +637,12 @@ class CorrelatedJoin(Join):
         self._may_cache = "prefixCache" not in self._context.disabled and not (
             (needs_index and not at) or (may_set_metadata and any(each.metadata for each in later))
         )
+
+    async def bounded_by_time(self) -> Join:
+        caches_all = all(each.one_to_one for each in (await self._after_view(*self._prefix)).stages)
+        if caches_all and await self._skips_by_time(self._pipeline.spec):
+            return TimeSeriesJoin(self._stage, self._run, self)
+        return self
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         bound = [self._stage.bind(doc, env) for doc, env in zip(batch, envs, strict=True)]

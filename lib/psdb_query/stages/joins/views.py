@@ -39,6 +39,8 @@ async def open_foreign(run: Run, context: StageContext, db: str, name: str) -> F
 class ExpandedView:
     """The `ForeignSource` of a view, with the indexes of its collection."""
 
+    time_series = None
+
     def __init__(
         self, source: ForeignSource, view: Pipeline, stored: ForeignSource, context: StageContext
     ) -> None:

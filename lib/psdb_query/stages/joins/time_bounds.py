@@ -1,0 +1,47 @@
+"""Recognizes the joins whose queries skip most of a time series, although no index serves them."""
+
+from __future__ import annotations
+
+from psdb_query.stages.joins.views import ExpandedView
+from psdb_query.stages.pipeline import Pipeline
+from psdb_query.stages.ports import ForeignSource, TimeSeries
+from psdb_query.stages.sort import SortStage
+
+
+def _stored(foreign: ForeignSource) -> ForeignSource:
+    return foreign.stored if isinstance(foreign, ExpandedView) else foreign
+
+
+def series_of(foreign: ForeignSource) -> TimeSeries | None:
+    """Return the time series that a collection is, or that a view reads."""
+    return _stored(foreign).time_series
+
+
+def selects_long_series(foreign: ForeignSource, path: str) -> bool:
+    stored = foreign.stored_path(path) if isinstance(foreign, ExpandedView) else path
+    series = series_of(foreign)
+    return series is not None and stored is not None and series.selects_long_series(stored)
+
+
+async def skips_by_time(foreign: ForeignSource, query: Pipeline) -> bool:
+    """Return whether a query has a condition or a top-k sort on the time, and no index.
+
+    An index would return the matches in another order than a full read does.
+    """
+    if (series := series_of(foreign)) is None:
+        return False
+    stored, time = _stored(foreign), series.time_field
+    filters = [stage for stage in (query.match, query.prefilter) if stage is not None]
+    paths = {path for stage in filters for path in stage.filter.paths}
+    later = next((stage for stage in query.stages[len(filters) :] if not stage.one_to_one), None)
+    is_bounded = time in paths
+    if isinstance(later, SortStage):
+        is_bounded |= later.limit is not None and time in later.sorter.paths
+        paths.update(later.sorter.paths)
+    if not is_bounded or query.needs_index:
+        return False
+    collation = query.context.expressions.collation
+    for path in sorted(paths):
+        if await stored.index_order(path) or await stored.is_indexed(path, [0], collation):
+            return False
+    return True
