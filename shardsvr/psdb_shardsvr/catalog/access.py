@@ -48,7 +48,7 @@ class Snapshots(Protocol):
         self, transaction: Transaction, ns: str, latest: Collection | None, moved: Code
     ) -> Collection | None: ...
 
-    def check_ownership(self, collection: Collection, at: int, code: Code) -> None: ...
+    def check_ownership(self, collection: Collection, snapshot: Any, code: Code) -> None: ...
 
 
 class CollectionAccess:
@@ -152,7 +152,7 @@ class CollectionAccess:
         if op.acquisition is not None:
             op.acquisition.include(collection.ns)
         if op.snapshot is not None:
-            self._snapshots.check_ownership(collection, op.snapshot.view.at, _moved_data_code(op))
+            self._snapshots.check_ownership(collection, op.snapshot, _moved_data_code(op))
             state: State = op.snapshot.state(collection)
             return state
         if not op.committed or collection.virtual:

@@ -323,7 +323,7 @@ class CollectionCommand(FastPathCommand):
             is_restricted = collection.is_capped and work.reads_at_time  # in older versions
             if collection.changed_at <= work.view.at and not (work.made or is_restricted):
                 if work.reads_at_time or not (starts or collection in work.touched):
-                    check_snapshot_time(context.sharding, collection.ns, work.view.at)
+                    check_snapshot_time(context.sharding, collection.ns, work)
                 elements = self.execute(work.state(collection), template, work)
         except MongoError as error:
             without_traceback(error)

@@ -21,18 +21,19 @@ from psdb_world.hybrid_clock import timestamp_to_int
 
 
 def check_snapshot_time(
-    state: ShardingState, ns: str, at: int, code: Code = Code.SNAPSHOT_UNAVAILABLE
+    state: ShardingState, ns: str, snapshot: Any, code: Code = Code.SNAPSHOT_UNAVAILABLE
 ) -> None:
-    """Raise an error with `code` if a collection may have been on another shard at a time."""
+    """Raise an error with `code` if a collection may have been elsewhere at a snapshot's time."""
     records, db, changed = state.records, ns.partition(".")[0], 0
     own, row = state.ownership(ns), state.database(db)
     if own is not None and own.version.major > 1:
         changed = records.changed_at(names.COLLECTIONS, ns)
     if row is not None and row["version"]["lastMod"] > 1:
         changed = max(changed, records.changed_at(names.DATABASES, db))
-    if row is not None and "droppedAt" in row:
+    # Any other snapshot has the time of this shard's last write, even if it began after the drop.
+    if snapshot.reads_at_time and row is not None and "droppedAt" in row:
         changed = max(changed, timestamp_to_int(row["droppedAt"]))
-    if changed > at:
+    if changed > snapshot.view.at:
         raise MongoError(
             code,
             f"the snapshot is older than what this shard owns of {ns}; please retry the operation",

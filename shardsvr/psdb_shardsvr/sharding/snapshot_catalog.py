@@ -27,9 +27,9 @@ class SnapshotCatalog:
         self._identity = identity
         self._sharding = sharding
 
-    def check_ownership(self, collection: Collection, at: int, code: Code) -> None:
-        """Raise an error with `code` if a collection's data has moved since a time."""
-        check_snapshot_time(self._sharding, collection.ns, at, code)
+    def check_ownership(self, collection: Collection, snapshot: Any, code: Code) -> None:
+        """Raise an error with `code` if a collection's data has moved since a snapshot."""
+        check_snapshot_time(self._sharding, collection.ns, snapshot, code)
 
     def for_read(self, snapshot: Any, ns: str, latest: Collection | None) -> Collection | None:
         """Return the collection that a snapshot reads. Raises SnapshotUnavailable (246)."""
@@ -71,7 +71,7 @@ class SnapshotCatalog:
         seen = self._storage.engine.catalog.history.as_of(ns, latest, at)
         if seen is None and self._identity.is_shard:
             # The collection may be older than the snapshot, and have been elsewhere then.
-            check_snapshot_time(self._sharding, ns, at, moved)
+            check_snapshot_time(self._sharding, ns, snapshot, moved)
             if latest is not None and (not snapshot.reads_at_time or self._sharding.ownership(ns)):
                 raise snapshot_unavailable(ns)
         return seen

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from sim.operations.scripted import NS, B, scripted
+import pytest
+
+from sim.operations.scripted import NS, A, B, scripted
 from sim.protocol.steps import (
     TRANSIENT,
     Transaction,
@@ -38,3 +40,17 @@ async def test_a_transaction_whose_collection_is_renamed_between_two_shards(clus
         await cluster.admin(renameCollection=NS, to=f"{NS}2")
     assert task.result()["errorLabels"] == TRANSIENT
     assert await stored(cluster, "c2") == numbered([1, 101])
+
+
+@pytest.mark.parametrize("level", ["local", "majority", "snapshot"])
+@scripted
+async def test_a_transaction_recreates_a_database_that_another_shard_has_dropped(cluster, level):
+    await cluster.admin(enableSharding="e", primaryShard=B)
+    await cluster.inner.command("e", {"insert": "c", "documents": numbered([1])})
+    await cluster.inner.command("e", {"dropDatabase": 1})
+    transaction = Transaction(cluster, level)
+    assert (await transaction.run("e", find="c"))["cursor"]["firstBatch"] == []
+    await cluster.admin(enableSharding="e", primaryShard=A)
+    assert (await transaction.run("e", insert="c", documents=numbered([2]))).get("n") == 1
+    assert (await transaction.commit())["ok"]
+    assert await cluster.inner.find_all("e", {"find": "c"}) == numbered([2])
