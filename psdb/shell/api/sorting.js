@@ -3,6 +3,8 @@
 // Scripts often have inconsistent comparators: `a.at > b.at ? -1 : 1` never reports a tie, and
 // `a.n - b.n` is NaN for a missing field. The order then depends on which elements are compared, and
 // may decide which duplicate a script keeps. This module makes the same comparisons as mongosh.
+//
+// Calls are slow in QuickJS, so the two inner loops call only the comparator.
 
 const GALLOP_WINS = 7;
 
@@ -50,6 +52,7 @@ class Timsort {
   #winsMin = GALLOP_WINS;
 
   constructor(compare) {
+    this.compare = compare;
     this.precedes = (later, earlier) => +compare(later, earlier) < 0;
   }
 
@@ -83,9 +86,15 @@ class Timsort {
     while (end < items.length && descendsAt(end) === isDescending) end++;
     const run = items.slice(start, end);
     if (isDescending) run.reverse();
+    const { compare } = this;
     for (const item of items.slice(end, endMin)) {
-      const position = bisect(0, run.length, (at) => this.precedes(item, run[at]));
-      run.splice(position, 0, item);
+      let low = 0;
+      for (let high = run.length; low < high;) {
+        const middle = (low + high) >> 1;
+        if (+compare(item, run[middle]) < 0) high = middle;
+        else low = middle + 1;
+      }
+      run.splice(low, 0, item);
     }
     return run;
   }
@@ -114,12 +123,7 @@ class Timsort {
     const output = [];
     longer.moveTo(output, 1);
     while (isOpen()) {
-      for (let wins = 0, leader; wins < this.#winsMin && isOpen();) {
-        const winner = rightWins(right.items[right.taken], left.items[left.taken]) ? right : left;
-        wins = winner === leader ? wins + 1 : 1;
-        leader = winner;
-        output.push(winner.items[winner.taken++]);
-      }
+      this.#mergeSingly(left, right, output);
       if (isOpen()) this.#winsMin++;
       for (let wins = GALLOP_WINS; wins >= GALLOP_WINS && isOpen();) {
         this.#winsMin = Math.max(1, this.#winsMin - 1);
@@ -137,6 +141,30 @@ class Timsort {
     for (const side of [longer, shorter]) side.moveTo(output, side.length);
     return isForward ? output : output.reverse();
   }
+
+  // Merge until one side has won often enough in a row. The shorter run keeps its last element.
+  #mergeSingly(left, right, output) {
+    const { compare } = this;
+    const winsMin = this.#winsMin;
+    let { items: lefts, taken: atLeft, isForward } = left;
+    let { items: rights, taken: atRight } = right;
+    const leftEnd = lefts.length - (isForward ? 1 : 0);
+    const rightEnd = rights.length - (isForward ? 0 : 1);
+    for (let leftWins = 0, rightWins = 0, at = output.length; ; at++) {
+      const precedes = +compare(rights[atRight], lefts[atLeft]) < 0;
+      if (precedes === isForward) {
+        output[at] = rights[atRight++];
+        leftWins = 0;
+        if (++rightWins >= winsMin || atRight === rightEnd) break;
+      } else {
+        output[at] = lefts[atLeft++];
+        rightWins = 0;
+        if (++leftWins >= winsMin || atLeft === leftEnd) break;
+      }
+    }
+    left.taken = atLeft;
+    right.taken = atRight;
+  }
 }
 
 const { filter, sort } = Array.prototype;
@@ -145,7 +173,7 @@ Array.prototype.sort = function (compare) {
   if (typeof compare !== "function") return sort.call(this, compare);
   const sorted = new Timsort(compare).sorted(filter.call(this, (one) => one !== undefined));
   if (sorted.length < this.length) sort.call(this, () => 0); // moves `undefined` and holes to the end
-  sorted.forEach((item, at) => (this[at] = item));
+  for (let at = 0; at < sorted.length; at++) this[at] = sorted[at];
   return this;
 };
 

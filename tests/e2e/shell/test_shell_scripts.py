@@ -206,6 +206,23 @@ def test_values(piped, capsys):
         assert json.loads(capsys.readouterr().out) == expected, code
 
 
+def test_inconsistent_comparators_give_the_order_of_node(piped, capsys):
+    code = """
+    let seed = 1, hash = 0;
+    const random = () => (seed = (seed * 16807) % 2147483647);
+    for (const length of [0, 1, 2, 20, 63, 64, 65, 200, 1000, 3001]) for (const m of [3, 1000]) {
+      for (const compare of [(a, b) => a % m - b % m, (a, b) => (a % m > b % m ? 1 : -1),
+                             () => random() % 2 - 0.5, (a, b) => (a % 7 ? a - b : NaN)]) {
+        for (const n of Array.from({length}, random).sort(compare)) {
+          hash = (hash * 31 + n) % 1000000007;
+        }
+      }
+    }
+    hash"""
+    piped.run(code, as_file=True)
+    assert json.loads(capsys.readouterr().out) == 313338145  # from Node.js 20
+
+
 def test_all_own_properties_of_errors_and_results_can_be_logged(piped, capsys):
     piped.run("const log = e => print(JSON.stringify(e, Object.getOwnPropertyNames(e)))")
     for write, field, value in (
