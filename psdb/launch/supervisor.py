@@ -278,11 +278,11 @@ class _Supervisor:
         added, self._joining = self._joining, []
         self._member_names[:] = layout.member_names
         roster.record(RealDisk(durable=False), layout.dbpath, self._member_names)
-        return [
-            *(f"Added the shard {layout.set_address(name)}" for name in added),
+        advice = (
             f"The cluster has {shards} shards. Its next start needs `psdb up {layout.flags}`, "
-            "with the same --dbpath and other flags.",
-        ]
+            "with the same --dbpath and other flags."
+        )
+        return [*(f"Added the shard {layout.set_address(name)}" for name in added), advice]
 
     def _reserve_port(self, taken: list[int]) -> int:
         """Reserve the next port after `--port`, or any port if another program uses that one."""
