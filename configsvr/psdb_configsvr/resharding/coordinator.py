@@ -149,12 +149,10 @@ class Resharding(Coordinator[ClusterContext]):
             part = await participants.command_on(
                 self.context, shard, {"_shardsvrDescribePart": 1, "ns": self.ns}
             )
-            if (
-                shard not in source.parts
-                and part.get("count")
-                and part["uuid"] != source.first["uuid"]
-            ):
-                raise in_the_way(self.ns, shard)
+            if part["exists"] and part["uuid"] != source.first["uuid"]:
+                # A shard of 0.7.0 or earlier replaces any empty collection.
+                if shard not in source.parts and not part.get("isReplaceable", not part["count"]):
+                    raise in_the_way(self.ns, shard)
             try:
                 reply = await participants.command_on(self.context, shard, command)
             except MongoError as error:

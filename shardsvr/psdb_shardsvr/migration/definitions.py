@@ -18,12 +18,46 @@ from psdb_base.collection_definitions import changed_fields
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.index_options import MAY_DIFFER
+from psdb_server.arguments.namespaces import split_namespace
 from psdb_shardsvr.migration.context import Migrations
+from psdb_shardsvr.sharding.documents import PARTS
 from psdb_store.records.collection import Collection, split_options
 
 
 def secondary_indexes(collection: Collection) -> list[Document]:
     return [index.spec for name, index in collection.indexes.items() if name != "_id_"]
+
+
+async def make_part(
+    migrations: Migrations, ns: str, uuid: Any, options: Document, indexes: list[Document]
+) -> None:
+    """Make a collection of which this shard is to own chunks, and record that it is the cluster's.
+
+    If the attempt fails, a later drop can miss the empty part. The record lets another collection
+    of that name replace it.
+    """
+    if await _vacate(migrations, ns, uuid, Code.INVALID_UUID) is None:
+        await migrations.catalog.for_write("config", PARTS)
+        await migrations.sharding.records.write(put=[(PARTS, {"_id": ns, "uuid": uuid})])
+    await make_collection(migrations, ns, uuid, options, indexes)
+
+
+def is_replaceable(migrations: Migrations, collection: Collection) -> bool:
+    """Return whether a collection is an empty part that the cluster has made."""
+    row = migrations.sharding.records.find(PARTS, collection.ns)
+    return not collection.count and row is not None and bytes(row["uuid"]) == bytes(collection.uuid)
+
+
+async def _vacate(migrations: Migrations, ns: str, uuid: Any, taken: Code) -> Collection | None:
+    """Return the collection if it has this UUID. Drop another of its name, or raise `taken`."""
+    engine = migrations.storage.engine
+    collection = engine.collection(*split_namespace(ns))
+    if collection is None or bytes(collection.uuid) == bytes(uuid):
+        return collection
+    if not is_replaceable(migrations, collection):
+        raise in_the_way(ns, migrations.identity.shard_name, taken)
+    await migrations.catalog.change(engine.drop_collection(collection, "migration"))
+    return None
 
 
 async def make_collection(
@@ -43,12 +77,7 @@ async def make_collection(
     engine, change = migrations.storage.engine, migrations.catalog.change
     db, _, name = ns.partition(".")
     options, search_indexes = split_options(options)
-    collection = engine.collection(db, name)
-    if collection is not None and bytes(collection.uuid) != bytes(uuid):
-        if collection.count or collection.is_view:
-            raise in_the_way(ns, migrations.identity.shard_name, taken)
-        await change(engine.drop_collection(collection, "migration"))
-        collection = None
+    collection = await _vacate(migrations, ns, uuid, taken)
     if collection is None:
         created = engine.create_collection(db, name, options, bytes(uuid), "migration")
         collection = await change(created)

@@ -73,7 +73,7 @@ async def _drop_parts(migrations: Migrations) -> None:
 
 
 def delete_metadata(engine: Engine, unit: WriteUnit) -> None:
-    for name in (*documents.ALL, documents.COPIES):
+    for name in (*documents.ALL, *documents.OPTIONAL):
         collection = engine.collection("config", name)
         if collection is not None:
             for record in collection.scan(None, collection.count):

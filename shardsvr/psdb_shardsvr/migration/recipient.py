@@ -25,7 +25,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration import outcomes, stranded
 from psdb_shardsvr.migration.context import IncomingMigration, Migrations
 from psdb_shardsvr.migration.copies import Copies, insert_copies
-from psdb_shardsvr.migration.definitions import make_collection
+from psdb_shardsvr.migration.definitions import make_part
 from psdb_shardsvr.migration.large_copies import compute_copy, decoded
 from psdb_shardsvr.migration.orphans import delete_now, delete_orphans
 from psdb_shardsvr.sharding import documents as names
@@ -86,12 +86,12 @@ async def _prepare(migrations: Migrations, args: Document, low: bytes, high: byt
         raise stranded.refusal(ns, migrations.identity.shard_name)
     definition = ns, args["uuid"], args["options"], args["indexes"]
     try:
-        await make_collection(migrations, *definition)
+        await make_part(migrations, *definition)
     except MongoError as error:
         if not earlier or error.code == Code.OPERATION_FAILED:
             raise
         await _delete_first(migrations, ns, earlier)  # outdated orphans can violate a new index
-        await make_collection(migrations, *definition)
+        await make_part(migrations, *definition)
     await migrations.sharding.records.write(
         put=[
             (

@@ -11,6 +11,7 @@ entries and are identical on all members of a replica set.
 | `rangeDeletions` | a range that may contain orphans |
 | `cache.deletions` | the most recently deleted ranges of a collection |
 | `movePrimaryCopies` | a collection that an undecided `movePrimary` has created here |
+| `createdParts` | the UUID of a collection that the cluster has created here to hold chunks |
 | `cache.keys` | the last shard key change of a collection, for change streams |
 """
 
@@ -38,7 +39,9 @@ DELETIONS: Final = "rangeDeletions"
 DELETED: Final = "cache.deletions"
 KEYS: Final = "cache.keys"
 COPIES: Final = "movePrimaryCopies"
-"""It is created on first use, and so is not among `ALL`."""
+PARTS: Final = "createdParts"
+OPTIONAL: Final = (COPIES, PARTS)
+"""These are created on first use, and so are not among `ALL`."""
 HAS_STRANDED: Final = "hasStranded"
 """The field in `DELETED` that keeps reads filtering after a deletion has spared some documents."""
 ALL: Final = (COLLECTIONS, DATABASES, COORDINATORS, DELETIONS, DELETED, KEYS)

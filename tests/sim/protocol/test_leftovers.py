@@ -6,8 +6,8 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from sim.operations.scripted import DB, NS, B, scripted
-from sim.protocol.steps import held, numbered, stored
+from sim.operations.scripted import DB, NS, B, C, scripted
+from sim.protocol.steps import fail_point, held, numbered, stored
 
 pytestmark = pytest.mark.workload
 
@@ -68,3 +68,38 @@ async def test_a_recipient_keeps_its_own_collections(cluster):
     await cluster.admin(movePrimary=DB, to=B)
     found = [await stored(cluster, name) for name in ("c", "own", "kept")]
     assert found == [numbered([1]), numbered([2]), numbered([2])]
+
+
+MOVES = {
+    "database": {"movePrimary": DB, "to": B},
+    "collection": {"moveCollection": NS, "toShard": B},
+    "chunk": {"moveRange": NS, "min": {"k": 0}, "toShard": B},
+}
+
+
+@pytest.mark.parametrize("kind", MOVES)
+@scripted
+async def test_a_recipient_keeps_its_own_collection_that_has_only_an_index(cluster, kind):
+    if kind == "chunk":
+        await cluster.shard()
+    await cluster.data(insert="c", documents=numbered([1]))
+    index = {"key": {"email": 1}, "name": "email", "unique": True}
+    await cluster.direct(cluster.primary(B)).command(DB, {"createIndexes": "c", "indexes": [index]})
+    reply = await cluster.reply("admin", **MOVES[kind])
+    assert f"{B} has another collection {NS}" in reply["errmsg"]
+    assert list(cluster.indexes(B)) == ["_id_", "email"]
+
+
+@pytest.mark.parametrize("kind", MOVES)
+@scripted
+async def test_a_move_replaces_the_empty_part_of_a_failed_sharding(cluster, kind):
+    refusal = {"failCommands": ["_shardsvrMakePart"], "errorCode": 96, "failInternalCommands": True}
+    await fail_point(cluster, cluster.primary(C), "failCommand", **refusal)
+    assert not (await cluster.reply("admin", shardCollection=NS, key={"k": "hashed"}))["ok"]
+    await cluster.data(drop="c")
+    assert cluster.part(B) is not None
+    if kind == "chunk":
+        await cluster.shard()
+    await cluster.data(insert="c", documents=numbered([1]))
+    await cluster.admin(**MOVES[kind])
+    assert (cluster.part(B).count, await stored(cluster)) == (1, numbered([1]))

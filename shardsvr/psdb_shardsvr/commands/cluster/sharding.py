@@ -18,11 +18,11 @@ from psdb_shardsvr.migration import (
     cloning,
     database_donor,
     database_recipient,
+    definitions,
     participant_block,
     recipient,
     stranded,
 )
-from psdb_shardsvr.migration.definitions import make_collection
 from psdb_shardsvr.migration.donor import MOVE_RANGE
 from psdb_shardsvr.migration.orphans import delete_now, size_of_orphans
 from psdb_shardsvr.sharding import documents as names
@@ -148,7 +148,7 @@ async def make_part(request: Request[Member]) -> Reply:
     else:
         await database_recipient.clear_way(request.node.migrations, args["ns"], args["uuid"])
         definition = args["uuid"], args["options"], args["indexes"]
-        await make_collection(request.node.migrations, args["ns"], *definition)
+        await definitions.make_part(request.node.migrations, args["ns"], *definition)
     return {}
 
 
@@ -169,6 +169,7 @@ async def drop_part(request: Request[Member]) -> Reply:
             (names.COLLECTIONS, ns),
             (names.DELETED, ns),
             (names.KEYS, ns),
+            (names.PARTS, ns),
             *((names.DELETIONS, task["_id"]) for task in state.tasks(ns)),
         ]
     )
@@ -226,6 +227,7 @@ async def describe_part(request: Request[Member]) -> Reply:
         "multikey": multikey,
         "count": Int64(collection.count),
         "size": Int64(collection.data_size_bytes),
+        "isReplaceable": definitions.is_replaceable(request.node.migrations, collection),
         "building": list(collection.building),
         "buildingIndexes": [index.spec for index in collection.building.values()],
     }
