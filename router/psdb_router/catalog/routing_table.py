@@ -149,11 +149,11 @@ class RoutingTable:
             await channel.close()
         await self.config.close()
 
-    async def refresh_shards(self) -> None:
+    async def refresh_shards(self, *, needs_primary: bool = False) -> None:
         """Reload the list of shards from the config server."""
         shards = {
             row["_id"]: (row["host"], self._channels.to(row["host"], row["_id"]))
-            for row in await self.shard_rows()
+            for row in await self.shard_rows(needs_primary=needs_primary)
             if "engine" not in row
         }
         current = {channel for _, channel in shards.values()}
@@ -168,9 +168,12 @@ class RoutingTable:
                 await self.shards()
         return channel in self._departed
 
-    async def shard_rows(self) -> list[Document]:
-        """Return the documents of `config.shards`, from a secondary if there is no primary."""
-        reply = await self._fetch_shards()
+    async def shard_rows(self, *, needs_primary: bool = False) -> list[Document]:
+        """Return the documents of `config.shards`.
+
+        If the config servers have no primary, a secondary answers, unless `needs_primary` is set.
+        """
+        reply = await self._fetch_shards(needs_primary=needs_primary)
         if (cluster_id := reply.get("clusterId")) not in (None, self._channels.cluster_id):
             # A router stores nothing, so it belongs to whichever cluster its config servers do.
             if self._channels.cluster_id is not None:
@@ -205,8 +208,10 @@ class RoutingTable:
         }
         return rows
 
-    async def _fetch_shards(self) -> Document:
+    async def _fetch_shards(self, *, needs_primary: bool) -> Document:
         command: Document = {"_configsvrGetShards": 1}
+        if needs_primary:
+            return await self.config.command("admin", command)
         # The primary may have failed without the monitor having noticed, so always set a limit.
         limit = _NO_PRIMARY_TIMEOUT_MS if self.config.lacks_primary() else _PRIMARY_TIMEOUT_MS
         options: Document = {"maxTimeMS": limit}

@@ -161,14 +161,9 @@ class MergedEvents:
                 raise stream.failure.copy()
 
     async def check_shards(self) -> None:
-        """Raise RetryChangeStream (234), which makes drivers resume, if the shards have changed.
-
-        A shard that is still unknown after an event was committed can only have later events.
-        """
+        """Confirm that no other shard has events before those received so far."""
         received = self._received
-        await self._ports.routing.shards()
-        if self._ports.routing.topology != self._topology:
-            raise shards_changed_error()
+        await confirm_topology(self._ports.routing, self._topology)
         self._checked = received
         db = self._ports.passthrough.body["$db"]
         self._move = find_move(self._ports.routing, db, self._known_moves)
@@ -270,10 +265,18 @@ def _high_water_mark(stream: ShardStream) -> str:
     return stream.post_batch_token
 
 
-def shards_changed_error() -> MongoError:
-    return MongoError(
-        Code.RETRY_CHANGE_STREAM, "The shards of the cluster have changed: resume the change stream"
-    )
+async def confirm_topology(routing: RoutingTable, topology: object) -> None:
+    """Raise RetryChangeStream (234), which makes drivers resume, if the shards have changed.
+
+    A shard that is still unknown after an event was committed can only have later events. That
+    holds only for the config primary: the cache or a secondary may lack a shard that has data.
+    """
+    await routing.refresh_shards(needs_primary=True)
+    if routing.topology != topology:
+        raise MongoError(
+            Code.RETRY_CHANGE_STREAM,
+            "The shards of the cluster have changed: resume the change stream",
+        )
 
 
 def find_move(routing: RoutingTable, db: str, known: dict[str, str]) -> tuple[str, str] | None:

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from sim.operations.scripted import DB, A, B, C, scripted
-from sim.protocol.steps import Transaction, client_of, drained, fail_point, numbered
+from sim.protocol.steps import Transaction, client_of, drained, fail_point, is_waiting, numbered
 from sim.workloads.sharded import PORT
 
 pytestmark = pytest.mark.workload
@@ -60,6 +60,24 @@ async def test_a_stream_notices_that_the_only_shard_was_replaced(cluster):
     await remove(cluster, A)
     await cluster.data(insert="c", documents=[{}])
     assert await resumed(cluster, opened) == ["insert"]
+
+
+@pytest.mark.parametrize("absent", [[B], [B, C]], ids=["merged", "forwarded"])
+@scripted
+async def test_a_stream_misses_no_shard_that_joined_before_a_config_outage(cluster, absent):
+    await remove(cluster, *absent)
+    await cluster.data(create="c")
+    opened, other = await watch(cluster), client_of(cluster, second_router=True)
+    await other.command("admin", {"addShard": cluster.host_of(B), "name": B})
+    await other.command("admin", {"movePrimary": DB, "to": B})
+    await other.command(DB, {"insert": "c", "documents": [{}]})
+    config = cluster.primary()
+    config.cut_power()
+    await asyncio.sleep(5)  # the routers notice
+    events = asyncio.ensure_future(resumed(cluster, opened))
+    assert await is_waiting(events)
+    await config.start()
+    assert await events == ["insert"]
 
 
 @scripted

@@ -15,7 +15,7 @@ from psdb_query.event_pipeline import EventPipeline
 from psdb_query.stages.events.change_stream import NAME, check_stream_read_concern
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.catalog.stale_retry import stale_placement
-from psdb_router.change_streams.merged import MergedEvents, find_move, shards_changed_error
+from psdb_router.change_streams.merged import MergedEvents, confirm_topology, find_move
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.foreign.change_streams import moved_error, truncate_batch
 from psdb_router.passthrough import Passthrough
@@ -311,9 +311,7 @@ async def check_single_shard(router: Router, cursor_id: int, body: Document, rep
     """
     topology, moves = router.owners.opened_under(cursor_id)
     try:
-        await router.routing.shards()
-        if router.routing.topology != topology:
-            raise shards_changed_error()
+        await confirm_topology(router.routing, topology)
         move = find_move(router.routing, body["$db"], moves)
         if move is None:
             return reply
