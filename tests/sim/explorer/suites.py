@@ -72,17 +72,9 @@ def two_changes(seed):
 
 
 def moments(seed):
-    """One request of each kind with every change, each held at every command that it causes.
-
-    The request is also held at every reply, and the change is for one kind.
-    """
-    rng = random.Random(seed)
-    for change in CHANGES:
-        chosen = rng.choice(KINDS)
-        for kind in KINDS:
-            series = EVERY if kind == chosen else COMMANDS
-            yield from _typical(*kind, change, moment=CHANGE_HELD, message=series)
-            yield from _typical(*kind, change, moment=REQUEST_HELD, message=EVERY)
+    """One request of each kind with every change, each held at every command and every reply."""
+    for change, kind, moment in product(CHANGES, KINDS, (CHANGE_HELD, REQUEST_HELD)):
+        yield from _typical(*kind, change, moment=moment, message=EVERY)
 
 
 def faults(seed):
