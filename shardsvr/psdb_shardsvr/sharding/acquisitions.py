@@ -135,14 +135,17 @@ class Acquisitions:
         if request.routed is None:
             return None
         expected = request.once(self._expected)
-        request.once(self._log_end)
+        request.once(self._applied)
         if not _outputs(request) and self._versions.admits(request, expected):
             return None
         return self._admit(request, expected)
 
-    def _log_end(self, _request: Request) -> int:
-        """Return the log position, without a change of which no placement changes."""
-        return self._storage.engine.log_end
+    def _applied(self, _request: Request) -> int:
+        """Return the time of the last applied entry, which every change of placement advances.
+
+        The end of the log would not do, because a secondary applies entries after it appends them.
+        """
+        return self._storage.engine.state.last_at
 
     async def _admit(self, request: Request, expected: dict[str, RoutingMetadata]) -> None:
         for ns in _outputs(request):
@@ -157,7 +160,7 @@ class Acquisitions:
 
         async def held(request: Request) -> Any:
             expected = request.once(self._expected)
-            if self._state.sections.closed or request.once(self._log_end) != self._log_end(request):
+            if self._state.sections.closed or request.once(self._applied) != self._applied(request):
                 self._check(expected)
             if request.command.kind is Kind.READ:
                 return await self._read(request, expected, run)

@@ -74,3 +74,23 @@ async def test_a_looked_up_document_is_not_older_than_its_event(cluster):
     await asyncio.wait([watching], timeout=4)
     await fail_point(cluster, lagging, "rsSyncApplyStop", "off")
     assert await watching == numbered(range(20), n=1)
+
+
+@scripted(members=2)
+async def test_a_join_whose_first_collection_leaves_while_it_waits_for_the_second(cluster):
+    await cluster.shard()
+    await cluster.data(insert="a", documents=numbered([1]))
+    reader = client_of(cluster, second_router=True)
+    await reader.command(DB, {"find": "a"})
+    (secondary,) = [node for node in cluster.groups[A] if node is not cluster.primary(A)]
+    await asyncio.sleep(1)
+    await fail_point(cluster, secondary, "rsSyncApplyStop")
+    await cluster.data(drop="c")
+    await cluster.data(insert="c", documents=numbered([2]))
+    await cluster.admin(moveCollection=f"{DB}.a", toShard=B)
+    await asyncio.sleep(1)
+    union = {"aggregate": "a", "pipeline": [{"$unionWith": "c"}], "cursor": {}}
+    read = asyncio.ensure_future(reader.command(DB, union | SECONDARY))
+    await asyncio.sleep(0.2)
+    await fail_point(cluster, secondary, "rsSyncApplyStop", "off")  # it appends nothing more
+    assert (await read)["cursor"]["firstBatch"] == numbered([1, 2])
