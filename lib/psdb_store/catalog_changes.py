@@ -247,11 +247,15 @@ class CatalogChanges:
     async def drop_database(
         self, db: str, known: Sequence[Collection] | None = None, by: str = ""
     ) -> None:
-        """Drop a database's collections in one log entry, or only those in `known` if given."""
+        """Drop a database's collections in one log entry, or only those in `known` if given.
+
+        A cluster's database, for which they are given, exists without collections: its sharded ones
+        have just been dropped. Its primary shard still logs the drop, for change streams.
+        """
         async with self._exclusive(db):
             existing = list(self._catalog.by_name.get(db, {}).values())
             collections = existing if known is None else [c for c in existing if c in known]
-            if not collections:
+            if not collections and (existing or known is None or by):
                 return
             changes: list[tuple[Collection, Document]] = [(c, _drop(c)) for c in collections]
             if len(collections) == len(existing):

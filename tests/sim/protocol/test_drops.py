@@ -54,3 +54,22 @@ async def test_a_transaction_recreates_a_database_that_another_shard_has_dropped
     assert (await transaction.run("e", insert="c", documents=numbered([2]))).get("n") == 1
     assert (await transaction.commit())["ok"]
     assert await cluster.inner.find_all("e", {"find": "c"}) == numbered([2])
+
+
+@pytest.mark.parametrize("is_emptied", [False, True])
+@scripted(members=2)
+async def test_a_stream_reports_the_drop_of_a_database_of_sharded_collections(cluster, is_emptied):
+    await on_two_shards(cluster)
+    if is_emptied:
+        await cluster.data(drop="c")
+    cursor = (await cluster.data(aggregate=1, pipeline=[{"$changeStream": {}}], cursor={}))[
+        "cursor"
+    ]
+    await cluster.data(dropDatabase=1)
+    events = []
+    for _ in range(10):
+        if cursor["id"]:
+            more = await cluster.data(getMore=cursor["id"], collection="$cmd.aggregate")
+            cursor = more["cursor"]
+            events += [event["operationType"] for event in cursor["nextBatch"]]
+    assert events == ["drop", "dropDatabase", "invalidate"][is_emptied:]
