@@ -17,7 +17,7 @@ from psdb_configsvr.catalog import chunks, routing, zones
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS, Changes
 from psdb_configsvr.shard_keys import time_series
-from psdb_configsvr.shard_keys.key_indexes import usable_index
+from psdb_configsvr.shard_keys.key_indexes import check_unique_indexes, usable_index
 from psdb_configsvr.shards.participants import block, check_not_fenced, command_on, unblock
 from psdb_query.describe import text_of
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
@@ -58,7 +58,11 @@ async def _is_new(change: Coordinator[ClusterContext]) -> bool:
 
 async def _commit(change: Coordinator[ClusterContext]) -> None:
     cluster, ns, pattern = change.context, change.ns, KeyPattern(change.document["key"])
-    identifier = await block(change, chunks.map_of(cluster.store, ns).owners)
+    owners = chunks.map_of(cluster.store, ns).owners
+    identifier = await block(change, owners)
+    for shard in owners:  # an index build takes no lock, and may have begun since `_is_new`
+        describe = {"_shardsvrDescribePart": 1, "ns": ns, "settled": True}
+        check_unique_indexes(ns, pattern, await command_on(cluster, shard, describe))
     await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
     check_not_fenced(cluster.store, identifier)
     chunk_map = chunks.map_of(cluster.store, ns)

@@ -176,23 +176,30 @@ async def test_an_unsatisfiable_write_concern_keeps_the_target_of_out(cluster):
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("is_finished", [False, True])
+@pytest.mark.parametrize(
+    "name", ["shardCollection", "refineCollectionShardKey", "reshardCollection"]
+)
 @scripted
-async def test_a_collection_is_not_sharded_across_a_new_unique_index(
-    cluster, is_finished, monkeypatch
+async def test_a_shard_key_is_not_set_across_a_new_unique_index(
+    cluster, name, is_finished, monkeypatch
 ):
     async def slowly(*arguments, build=builds.build):
         await build(*arguments)
         await asyncio.sleep(0 if is_finished else 5)
 
+    command = {name: "d.c", "key": {"k": 1, "_id": 1}}
+    if name != "shardCollection":
+        await cluster.shard()
+    if name == "reshardCollection":
+        command["numInitialChunks"] = 1
     await cluster.data(insert="c", documents=numbered(range(10)))
-    shard, sharding = (
-        cluster.primary(A),
-        cluster.reply("admin", shardCollection="d.c", key={"_id": 1}),
-    )
-    create = {"createIndexes": "c", "indexes": [{"key": {"k": 1}, "name": "k", "unique": True}]}
-    async with held(cluster, shard, "_shardsvrBlock", sharding) as task:
+    await cluster.data(createIndexes="c", indexes=[{"key": command["key"], "name": "key"}])
+    unique = {"key": {"k": 1, "z": 1}, "name": "unique", "unique": True}
+    change = cluster.reply("admin", **command)
+    async with held(cluster, cluster.primary(A), "_shardsvrBlock", change) as task:
         monkeypatch.setattr(builds, "build", slowly)
-        build = asyncio.ensure_future(client_of(cluster).command(DB, create))
+        create = cluster.reply(DB, client_of(cluster), createIndexes="c", indexes=[unique])
+        build = asyncio.ensure_future(create)
         assert await is_waiting(build) != is_finished
-    assert task.result().get("codeName") == "InvalidOptions"
-    assert (await build)["numIndexesAfter"] == 2
+    assert (task.result().get("codeName"), (await build)["ok"]) == ("InvalidOptions", 1)
+    assert "unique" in cluster.indexes(A)
