@@ -1,9 +1,9 @@
 """`addShard`: check a server, give it an identity and settings, and register it with its databases.
 
-Only the last two steps change anything. The server itself decides whether it takes the identity, so
-that two clusters cannot both add it. One log entry then registers it, and if that has become
-impossible, the identity is taken back. If the config server crashes in between, the same command
-completes the work.
+The checks change nothing, except that they complete the server's removal from a cluster. The server
+itself decides whether it takes the identity, so that two clusters cannot both add it. One log entry
+then registers it, and if that has become impossible, the identity is taken back. If the config
+server crashes in between, the same command completes the work.
 
 For a server that is one of this cluster's shards already, the command records its new addresses.
 """
@@ -42,6 +42,9 @@ async def add(
     async with cluster.coordinators.lock(TOPOLOGY):
         await cluster.linearize()  # a deposed primary could take a registered shard for a leftover
         if engine is None:
+            # A removed shard keeps its identity for its last readers, and refuses other clusters.
+            with suppress(MongoError):  # 0.7.0 lacks the command; the next reports other failures
+                await peer.command("admin", {"_shardsvrFinishDeparture": 1})
             await _record_move(cluster, peer, host, name)
         known = catalog.existing_shard(store, host, name)
         if name == catalog.CONFIG_SHARD:

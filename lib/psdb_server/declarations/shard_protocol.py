@@ -107,6 +107,11 @@ COMMANDS: Final = (
         retryable=True,
     ),
     _step(
+        "_shardsvrFinishDeparture",
+        "Internal: if this shard has been removed, stop waiting for its last readers.",
+        crosses_clusters=True,
+    ),
+    _step(
         "_shardsvrGiveSessions",
         "Internal: send retryable-write records to other shards.",
         (Field("toHosts", "array", required=True),),

@@ -9,7 +9,7 @@ import pytest
 
 from sim.operations.scripted import DB, A, B, C, scripted
 from sim.protocol.steps import Transaction, client_of, drained, fail_point, is_waiting, numbered
-from sim.workloads.sharded import PORT
+from sim.workloads.sharded import CONFIG, PORT
 
 pytestmark = pytest.mark.workload
 
@@ -216,6 +216,15 @@ async def test_a_removed_shard_keeps_what_is_written_to_it(cluster, write):
         assert (await transaction.commit())["ok"]
     assert cluster.primary(B).member.identity.shard_name is None
     assert (await direct.command(DB, {"find": "c"}))["cursor"]["firstBatch"] == documents
+
+
+@scripted
+async def test_a_removed_shard_joins_another_cluster_without_its_orphans(cluster):
+    await leave_with_cursor(cluster, B, {"removeShard": B})
+    second = cluster.direct(await cluster.other_set(CONFIG, "second"))
+    assert (await second.command("admin", {"addShard": cluster.host_of(B)}))["shardAdded"] == B
+    assert await second.find_all("config", {"find": "databases"}) == []
+    assert cluster.primary(B).member.engine.collections(DB) == []
 
 
 @scripted

@@ -123,6 +123,12 @@ async def clear_identity(request: Request[Member]) -> Reply:
     return {}
 
 
+async def finish_departure(request: Request[Member]) -> Reply:
+    """Let a removed shard join any cluster. A shard that has not been removed does nothing."""
+    await departure.finish(request.node.migrations, awaits_readers=False)
+    return {}
+
+
 async def last_event(request: Request[Member]) -> Reply:
     """Return the resume token of this shard's latest change event.
 
@@ -148,6 +154,7 @@ COMMANDS = (
     bind("_shardsvrDataSize", data_size),
     bind("_shardsvrLastEvent", last_event),
     bind("_shardsvrClearIdentity", clear_identity),
+    bind("_shardsvrFinishDeparture", finish_departure),
     bind("_shardsvrMayLeave", may_leave),
     bind("_shardsvrSetSecurity", set_security),
     bind("_shardsvrSetIdentity", set_identity),
