@@ -10,11 +10,16 @@ const MISSING = require("missing");
 const getters = new WeakSet();
 const prototypes = {};
 let isExpected = () => false;
+let typeTest; // the innermost `() => typeof …` that is running
+
+// A refusal within a function that the operand of `typeof` calls is not tested.
+const isTested = (name) =>
+  name && typeTest && (String(typeTest).includes(name) || /\]\)*$/.test(typeTest));
 
 // End the script, and return an error that unwinds it. `property` is the name that was read, if any.
 function refusal(message, property) {
   const error = namedError("UnsupportedError", message);
-  if (!isExpected(property)) require("main").fail(error);
+  if (!isExpected(property) && !isTested(property)) require("main").fail(error);
   return error;
 }
 
@@ -32,14 +37,17 @@ function expecting(expects, work) {
   }
 }
 
-// Evaluate `() => typeof …`. A refusal within a function that the operand calls is not expected.
+// Evaluate `() => typeof …`. Scripts do so for every field, so this creates no closure.
 function typeOf(test) {
-  const isTested = (name) => name && (String(test).includes(name) || /\]\)*$/.test(test));
+  const outer = typeTest;
+  typeTest = test;
   try {
-    return expecting(isTested, test);
+    return test();
   } catch (error) {
     if (error?.name === "UnsupportedError") return "undefined";
     throw error;
+  } finally {
+    typeTest = outer;
   }
 }
 
