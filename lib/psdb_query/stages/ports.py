@@ -43,10 +43,12 @@ class TimeSeries(Struct, frozen=True):
     """What a join needs to know of a time series.
 
     Attributes:
+        indexed_paths: Those on which a condition can select an index of any kind.
         selects_long_series: Whether a path is in the metadata, and series are worth a query each.
     """
 
     time_field: str
+    indexed_paths: frozenset[str]
     selects_long_series: Callable[[str], bool]
 
 

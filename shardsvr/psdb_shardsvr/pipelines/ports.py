@@ -32,7 +32,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.pipelines.execution import run_stages
 from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import scan_report
-from psdb_shardsvr.planning.indexes import ready_indexes, same_collation
+from psdb_shardsvr.planning.indexes import GEO_KINDS, ready_indexes, same_collation
 from psdb_shardsvr.planning.lookup_plans import KEYS_MAX
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import oplog
@@ -274,7 +274,14 @@ class Foreign:
     def time_series(self) -> TimeSeries | None:
         if (collection := self._collection) is None or collection.zone_map is None:
             return None
-        return TimeSeries(collection.zone_map.field, partial(selects_long_series, collection))
+        indexed = frozenset(
+            path
+            for index in ready_indexes(collection)
+            for at, (path, kind) in enumerate(index.key_pattern.items())
+            if at == 0 or kind in GEO_KINDS
+        )
+        is_long = partial(selects_long_series, collection)
+        return TimeSeries(collection.zone_map.field, indexed, is_long)
 
     async def size(self) -> int:
         return 0 if (collection := self._collection) is None else collection.count

@@ -25,6 +25,7 @@ _START = datetime(2024, 1, 1, tzinfo=UTC)
 _WAY = (1, -1)
 _META = ("m", "m.a", "m.a", "m.o.x", "m.tags")
 _VALUES = (1, 2, "a", "B", None)
+_NEARBY = {"p": {"$geoWithin": {"$centerSphere": [[1, 0], 0.03]}}}
 
 
 def thresholds(rng):
@@ -73,6 +74,8 @@ class SeriesScenario:
             key = source.expand({("m", "m.a"): _WAY, "t": -1, "v?": 1})
             keys = [key, *[{"t": -1}] * source.chance(0.2)]
             self._add(createIndexes=name, indexes=[{"key": k, "name": "".join(k)} for k in keys])
+        if source.chance(0.5):
+            self._add(createIndexes="series", indexes=[{"key": {"p": "2dsphere"}, "name": "p"}])
 
     def _shard(self, name):
         """Move a part of a collection, which leaves orphans."""
@@ -88,7 +91,7 @@ class SeriesScenario:
         for n in range(number * DOCUMENTS, (number + 1) * DOCUMENTS):
             time = self._any_time(source) if source.chance(self._lateness) else _time(n // 4)
             fields = source.expand({"...": self._sources, "v": (0, 1, 2, 3)})
-            documents.append({"_id": n, "n": n, "t": time, **fields})
+            documents.append({"_id": n, "n": n, "t": time, "p": [-n % 23, 0], **fields})
         self._add(insert="ordinary", documents=documents)
         self._add(insert="series", documents=[each | {"_id": each["n"] % 7} for each in documents])
         for name in _NAMES:
@@ -134,7 +137,8 @@ class SeriesScenario:
         correlated = {"$expr": (recent, same, {"$and": [same, recent]})}
         ordered = [{"$sort": by_time}, {"$limit": (1, 3)}]
         rest = self._source.random.choice([ordered, ordered if self.sharded else []])
-        constant = ({"t": {RANGES: self._any_time}}, self._filter())
+        bounded = {"t": {RANGES: self._any_time}}
+        constant = (bounded, bounded | _NEARBY, self._filter())
         matches = Repeat({"$match": (correlated, constant)}, 0, 2)
         lookup = {
             "from": "series",

@@ -146,6 +146,17 @@ def test_a_join_that_bounds_the_time_examines_no_more_of_a_longer_history(member
         assert work["documents"] <= before["documents"] < SHORT, join
 
 
+def test_a_join_keeps_its_order_beside_a_geospatial_index(member):
+    member.run(insert="hosts", documents=[{"_id": 1, "since": ago(45)}])
+    member.run(create="c", timeseries=WITH_META)
+    member.run(createIndexes="c", indexes=[{"key": {"p": "2dsphere"}, "name": "p"}])
+    documents = [each | {"p": [each["v"] // 10 % 20, each["v"] / 1000]} for each in history(SHORT)]
+    member.run(insert="c", documents=documents)
+    nearby = {"$match": {"p": {"$geoWithin": {"$centerSphere": [[0, 0], 0.02]}}}}
+    for bound in (SINCE, {"$match": {"t": {"$gte": ago(45)}}}):
+        assert joined(member, "c", BY_HOST, [nearby, bound])[0] == [[411, 401, 211, 201, 11, 1]]
+
+
 def test_a_join_whose_queries_skip_nothing_changes_to_a_full_read(member):
     member.run(insert="hosts", documents=[{"_id": 10 * n} for n in range(50)])
     member.run(create="c", timeseries=WITH_META)

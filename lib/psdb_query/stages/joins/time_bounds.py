@@ -41,7 +41,7 @@ async def skips_by_time(foreign: ForeignSource, query: Pipeline) -> bool:
     if not is_bounded or query.needs_index:
         return False
     collation = query.context.expressions.collation
-    for path in sorted(paths):
-        if await stored.index_order(path) or await stored.is_indexed(path, [0], collation):
+    for path in sorted(paths):  # a wildcard index serves paths that it does not name
+        if path in series.indexed_paths or await stored.is_indexed(path, [0], collation):
             return False
     return True
