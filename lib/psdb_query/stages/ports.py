@@ -44,12 +44,13 @@ class TimeSeries(Struct, frozen=True):
 
     Attributes:
         indexed_paths: Those on which a condition can select an index of any kind.
-        selects_long_series: Whether a path is in the metadata, and series are worth a query each.
+        series_length: Estimates the matches of a value at a path. It returns 0 unless the path is
+            in the metadata, and the series are long enough to be worth a query each.
     """
 
     time_field: str
     indexed_paths: frozenset[str]
-    selects_long_series: Callable[[str], bool]
+    series_length: Callable[[str], int]
 
 
 class ForeignSource(Protocol):

@@ -40,7 +40,7 @@ from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.geo_near import geo_index
 from psdb_shardsvr.reads.read import Read, read_of
 from psdb_shardsvr.reads.read_plan import ReadPlan
-from psdb_shardsvr.reads.series_scans import selects_long_series
+from psdb_shardsvr.reads.series_scans import series_length
 from psdb_shardsvr.reads.source import Source
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.sharding.scope import Scope
@@ -280,8 +280,7 @@ class Foreign:
             for at, (path, kind) in enumerate(index.key_pattern.items())
             if at == 0 or kind in GEO_KINDS
         )
-        is_long = partial(selects_long_series, collection)
-        return TimeSeries(collection.zone_map.field, indexed, is_long)
+        return TimeSeries(collection.zone_map.field, indexed, partial(series_length, collection))
 
     async def size(self) -> int:
         return 0 if (collection := self._collection) is None else collection.count

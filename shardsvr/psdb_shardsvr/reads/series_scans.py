@@ -87,19 +87,19 @@ def narrowed(plan: ReadPlan, page: Callable[[Read], Read | None]) -> ReadPlan:
 
 
 @pausable
-def selects_long_series(collection: Collection, path: str) -> bool:
-    """Return whether a path is in the metadata, and the oldest or the newest series is long."""
+def series_length(collection: Collection, path: str) -> int:
+    """Return the length of the oldest or newest series if it is long and has the path, or 0."""
     meta = collection.options["timeseries"].get("metaField")
     if meta is None or not is_within(path, [meta]):
-        return False
+        return 0
     samples = [*collection.scan(None, 1), *collection.scan(None, 1, reverse=True)]
     for index in filter(_is_complete, ready_indexes(collection)):
         field, direction = next(iter(index.key_pattern.items()))
         for record in samples if field == meta else ():
             key = component(record.peek().get(meta), direction, index.collation)
-            if index.count(key, key + PREFIX_END) >= _SCANNED_PER_SERIES:
-                return True
-    return False
+            if (length := index.count(key, key + PREFIX_END)) >= _SCANNED_PER_SERIES:
+                return length
+    return 0
 
 
 def _is_replaceable(plan: ReadPlan, scan: nodes.Node) -> bool:

@@ -166,6 +166,19 @@ def test_a_join_whose_queries_skip_nothing_changes_to_a_full_read(member):
     assert work["documents"] < 3 * HOSTS * SHORT
 
 
+def test_a_join_into_many_series_changes_to_a_filtered_scan(member):
+    hosts, steps = 64, 32
+    member.run(insert="hosts", documents=[{"_id": n} for n in range(4)])
+    member.run(create="c", timeseries=WITH_META)
+    documents = [
+        {"t": ago(n // hosts), "m": {"host": n % hosts}, "v": n} for n in range(hosts * steps)
+    ]
+    member.run(insert="c", documents=documents)
+    with shrunk({"psdb_shardsvr.reads.series_scans._SCANNED_PER_SERIES": steps // 2}):
+        assert joined(member, "c", BY_HOST, [LATEST, {"$limit": 1}])[0] == [[0], [1], [2], [3]]
+    assert scripts.work_and_uses(member.deployment)["uses", "seriesEnds"] == 1
+
+
 def test_a_page_with_a_tie_breaker_reads_only_the_ends_of_its_series(member):
     member.run(create="c", timeseries=WITH_META)
     member.run(insert="c", documents=history(SHORT))

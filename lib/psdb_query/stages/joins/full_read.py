@@ -85,11 +85,14 @@ class FullRead:
         return self._spent + waiting * self.mean
 
     @contextmanager
-    def counting(self, served: int = 1) -> Iterator[None]:
-        """Count the queries that a block makes for some keys that were not cached."""
+    def counting(self, served: int = 1, weight: int = 1) -> Iterator[None]:
+        """Count the queries that a block makes for some keys that were not cached.
+
+        `weight` is the work of each document or index entry that they examine.
+        """
         before = self._foreign.examined
         yield
-        self._spent += self._foreign.examined - before
+        self._spent += weight * (self._foreign.examined - before)
         self._served += served
 
     def count_query(self) -> None:

@@ -71,7 +71,7 @@ from psdb_query.stages.joins.subqueries import (
     has_many_matches,
     restricted,
 )
-from psdb_query.stages.joins.time_bounds import selects_long_series, skips_by_time
+from psdb_query.stages.joins.time_bounds import series_length, skips_by_time
 from psdb_query.stages.joins.views import ExpandedView
 from psdb_query.stages.model import Run, StageContext, collect, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
@@ -85,6 +85,8 @@ _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
 _SUBQUERY_WORK: Final = 32
 """Planning a subquery counts as this many documents toward a yield."""
+_SEEK_WORK: Final = 4
+"""A query seeks to every series, so each entry or document costs this many of a full read."""
 
 
 class JoinStage(Protocol):
@@ -302,12 +304,22 @@ class RandomViewJoin(Join):
 
 
 class TimeSeriesJoin(Join):
-    """A nested loop that changes to `fallback` if its queries would cost more than a full read."""
+    """A nested loop that changes to `fallback` if its queries would cost more than that.
 
-    def __init__(self, stage: JoinStage, run: Run, fallback: Join) -> None:
+    Args:
+        length: The length of a series, if the fallback can decode only the series that it needs.
+    """
+
+    def __init__(self, stage: JoinStage, run: Run, fallback: Join, length: int = 0) -> None:
         super().__init__(stage, run)
         self.foreign, self._fallback = fallback.foreign, fallback
-        self._has_fallen_back = False
+        self._length, self._queries, self._has_fallen_back = length, 0, False
+
+    def _work_of_fallback(self, size: int, waiting: int) -> float:
+        """A filtered scan reads one column of all documents, and decodes only the matches."""
+        if not self._length:
+            return size
+        return min(size, size / COLUMN_SPEEDUP + (self._queries + waiting) * self._length)
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         results = [] if self._has_fallen_back else await self._by_queries(batch, envs)
@@ -328,10 +340,11 @@ class TimeSeriesJoin(Join):
             bound, values, self._waiting_queries(bound, values), strict=True
         ):
             if waiting:
-                if work.expected(waiting) >= size:
+                if work.expected(waiting) >= self._work_of_fallback(size, waiting):
                     break
                 work.count_query()
-            with work.counting(bool(waiting)):
+                self._queries += 1
+            with work.counting(bool(waiting), _SEEK_WORK):
                 results.append(await self._subquery(env, self._path, own))
         return results
 
@@ -538,9 +551,9 @@ class EqualityPipelineJoin(EqualityJoin):
         is_safe = not any(map(stage_can_fail, compile_slice(self._stage, self._prefix).stages))
         if is_safe and await self._skips_by_time(self._prefix):
             self._scan_filters = self._prefix
-        elif selects_long_series(self.foreign, self._path):  # otherwise a filtered scan is cheaper
+        elif length := series_length(self.foreign, self._path):  # or a filtered scan is cheaper
             if await self._skips_by_time(self._pipeline.spec):
-                return TimeSeriesJoin(self._stage, self._run, self)
+                return TimeSeriesJoin(self._stage, self._run, self, length)
         return self
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:

@@ -17,10 +17,11 @@ def series_of(foreign: ForeignSource) -> TimeSeries | None:
     return _stored(foreign).time_series
 
 
-def selects_long_series(foreign: ForeignSource, path: str) -> bool:
+def series_length(foreign: ForeignSource, path: str) -> int:
+    """Return the `TimeSeries.series_length` for a path of a collection or view."""
     stored = foreign.stored_path(path) if isinstance(foreign, ExpandedView) else path
     series = series_of(foreign)
-    return series is not None and stored is not None and series.selects_long_series(stored)
+    return 0 if series is None or stored is None else series.series_length(stored)
 
 
 async def skips_by_time(foreign: ForeignSource, query: Pipeline) -> bool:
