@@ -159,16 +159,18 @@ class SeriesScenario:
         key = ("$m", "$m.a", "$m.a", "$m.tags", None, {"a": ("$m", "$m.a"), "x": "$m.o.x"})
         end = ({("$first", "$last"): "$n"}, {("$firstN", "$lastN"): {"input": "$n", "n": size}})
         top = {("$topN", "$bottomN"): {"sortBy": sort, "output": "$n", "n": size}}
+        extreme = {("$max", "$min"): "$t"}
         unsorted = (
             top,
             {"$sum": "$v"},
-            {("$max", "$min"): ("$t", "$t", "$v")},
+            {("$max", "$min"): ("$t", "$v")},
             *[end] * (not self.sharded),
         )
         stages = (
             [{"$sort": sort}, {"$group": {"_id": key, "x": end, "y?": end}}],
             [{"$sort": sort}, {"$group": {"_id": key, "x": {"$first": "$$ROOT"}}}],
             [{"$group": ({"_id": key}, {"_id": key, "x": unsorted})}],
+            [{"$group": {"_id": key, "x": extreme, "y?": extreme}}],
             [Repeat({"$unset": "m"}, 0, 1), {"$sort": sort}, {"$skip": (0, 2)}, {"$limit": size}],
             [({"$count": "n"}, {"$sort": sort}, {"$project": {"n": 1}})],
             *[[{"$limit": size}]] * (not self.sharded),
