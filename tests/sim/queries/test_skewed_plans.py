@@ -28,12 +28,14 @@ VIEWS = {
     "scanning": [{"$lookup": {"from": "e", "localField": "k", "foreignField": "no", "as": "c"}}],
     "joining": [{"$lookup": {"from": "e", "pipeline": [RARE], "as": "all"}}],
 }
+FAILS_FOR_19 = {"$divide": [1, {"$subtract": ["$k", 19]}]}
 ORDER_VIEWS = {
     "converted": [{"$set": {"t": {"$toString": "$t"}}}],
     "removed": [{"$unset": "t"}],
     "renamed": [{"$project": {"k": 1, "time": "$t"}}],
     "rerooted": [{"$replaceWith": {"_id": "$_id", "k": "$k", "t": "$t"}}],
     "tied": [{"$sort": {"m": 1}}],
+    "unwound": [{"$unset": "t"}, {"$unwind": "$m"}],
 }
 FIRST_OF_EACH = {"$group": {"_id": "$k", "t": {"$first": "$t"}, "n": {"$sum": 1}}}
 SAME_K, ABOVE = {"$eq": ["$k", "$$k"]}, {"$gt": ["$u", "$$i"]}
@@ -55,6 +57,7 @@ def read(request):
         {"createIndexes": "o", "indexes": [{"key": {"k": 1, "t": -1}, "name": "k"}]},
         {"insert": "o", "documents": TIMED[:600]},
         *({"create": name, "viewOn": "o", "pipeline": each} for name, each in ORDER_VIEWS.items()),
+        {"create": "fragile_o", "viewOn": "o", "pipeline": [{"$set": {"t": FAILS_FOR_19}}]},
         {"create": "newest", "viewOn": "o", "pipeline": [FIRST_OF_EACH]},
         {"createIndexes": "tags", "indexes": [{"key": {"a": 1}, "name": "a"}]},
         {"insert": "tags", "documents": [e | {"a": [e["k"], e["k"] + 1]} for e in EVENTS[:600]]},
@@ -406,19 +409,19 @@ def test_one_condition_of_an_element_selects_an_index(read, other):
 
 
 @on_a_member
-@pytest.mark.parametrize("view", ORDER_VIEWS)
+@pytest.mark.parametrize("view", [*ORDER_VIEWS, "fragile_o"])
 def test_a_join_of_a_view_keeps_the_order_of_its_index(read, view):
-    stage = join(view, where({"$ne": ["$$i", -1]}), localField="k", foreignField="k")
+    stage = join(view, where({"$ne": ["$$i", "$t.no"]}), localField="k", foreignField="k")
     found, cost = read("c", stage, {"$set": {"j": "$j._id"}})
     assert [each["j"] for each in found] == [[*range(n % 19, 600, 20)][::-1] for n in range(LOCAL)]
-    assert bool(cost["uses", "fullRead"]) == (view in ("renamed", "rerooted", "tied"))
+    assert bool(cost["uses", "fullRead"]) == (view != "unwound")
 
 
 @on_a_member
 @pytest.mark.parametrize("field", ["_id", "m"])
 def test_a_sort_without_ties_replaces_the_order_of_the_index(read, field):
     stages = where({"$and": [SAME_K, {"$ne": ["$$i", -1]}]}), {"$sort": {field: -1}}
-    found, cost = read("c", join("removed", *stages), {"$set": {"j": "$j._id"}})
+    found, cost = read("c", join("unwound", *stages), {"$set": {"j": "$j._id"}})
     assert [each["j"] for each in found] == [[*range(n % 19, 600, 20)][::-1] for n in range(LOCAL)]
     assert (cost["uses", "fullRead"], cost["uses", "prefixCache"]) == (1, field == "_id")
 

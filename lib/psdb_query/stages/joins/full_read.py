@@ -116,7 +116,7 @@ class FullRead:
         if not self._is_open or self._expected <= self._least or self._prefers_filtered_scans:
             return False
         if not self._size:
-            with self._optional():
+            with self.optional():
                 if (size := await self._foreign.size()) is None:
                     return False
                 self._size = max(1, size)
@@ -165,13 +165,13 @@ class FullRead:
             return None
         self._is_open = self._foreign.survives_errors or not any(map(stage_can_fail, stages))
         if self._is_open and "filteredHashJoin" not in self._context.disabled:
-            with self._optional():
+            with self.optional():
                 self._hashing_work = await self._work_of_hashing(stages)
         if not self._is_open or self._prefers_filtered_scans or not self._context.uses("fullRead"):
             return None
         self._least = 4 * self._expected if is_last else 0
         bytes_max = min(self._run.memory_bytes, int(self._expected * _DOCUMENT_BYTES))
-        with self._optional():
+        with self.optional():
             if None in [await each.size() for each in joined]:
                 return None
             found = await collect(read(), bytes_max, most)
@@ -185,7 +185,7 @@ class FullRead:
         self._is_open = False
 
     @contextmanager
-    def _optional(self) -> Iterator[None]:
+    def optional(self) -> Iterator[None]:
         """Give the full read up if a block fails."""
         try:
             yield

@@ -72,7 +72,7 @@ from psdb_query.stages.joins.subqueries import (
     restricted,
 )
 from psdb_query.stages.joins.time_bounds import series_length, skips_by_time
-from psdb_query.stages.joins.views import ExpandedView
+from psdb_query.stages.joins.views import ExpandedView, stored_of
 from psdb_query.stages.model import Run, StageContext, collect, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource
@@ -262,8 +262,21 @@ class Join:
                 self._full_read.give_up()
                 return None
             self._order = kept
+            if kept.precedes_stages:
+                pruned = compile_slice(self._stage, [*whole.spec, *self._projection(reader)])
+                return await self._attempt_stored_read(pruned, useful)
         read = partial(self._read_all, self._prefix, reader)
         return await self._full_read.attempt(read, useful, self._order)
+
+    async def _attempt_stored_read(self, whole: Pipeline, useful: float) -> Batch | None:
+        """Try to read and arrange the input of a full read's stages, and then apply those."""
+        leading = [{"$match": whole.match.spec}] if whole.match else []
+        source = compile_slice(self._stage, [*leading, *self._projection(whole)])
+        read = partial(stored_of(self.foreign).run, source, self._run)
+        if (found := await self._full_read.attempt(read, useful, self._order)) is not None:
+            with self._full_read.optional():
+                return await collect(whole.run(rechunk(found), self._run), self._run.memory_bytes)
+        return None
 
     def _waiting_queries(self, envs: list[Env], values: list[list[Any]]) -> list[int]:
         """Return the number of subqueries that remain at each document, or 0 if it needs none."""

@@ -2,7 +2,8 @@
 
 A query returns its matches in the order of its index, and programs rely on that: with the index
 `{user: 1, at: -1}`, the `$first` match is the newest. A full read restores that order by sorting
-its result. That is impossible if a stage has removed or changed a field of the index, or if the
+its result. If a projection removes or changes a field of the index, the read sorts the stored
+documents instead, and applies its stages afterward. Neither works for other such stages, or if the
 read itself follows another index. The join then continues with queries, unless its sub-pipeline
 determines the order itself.
 """
@@ -25,6 +26,8 @@ from psdb_query.stages.model import InputPaths, Stage
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource
 from psdb_query.stages.sort import SortStage
+from psdb_query.stages.streaming.match import FilterStage
+from psdb_query.stages.streaming.projection import ProjectionStage
 
 
 class MatchOrder(NamedTuple):
@@ -35,11 +38,13 @@ class MatchOrder(NamedTuple):
         direction: Whether the matches of several values ascend (1) or descend (-1) by value, or
             keep the order of the result (0).
         keeps_ties: Whether documents that tie in `sort` arrive in the order of the queries.
+        precedes_stages: Whether `sort` applies to the stored documents instead of the result.
     """
 
     sort: Document
     direction: int = 0
     keeps_ties: bool = True
+    precedes_stages: bool = False
 
     def arranged(self, found: Batch, context: CompileContext, env: Env) -> Batch | None:
         """Return the documents in this order, or None if it does not determine theirs."""
@@ -72,12 +77,19 @@ async def order_of_queries(
     if not index:
         return MatchOrder({})
     kept = _order_of_output(order, read.stages)
+    if kept is None and foreign.survives_errors and _only_filters_and_projects(read):
+        kept = order._replace(precedes_stages=True)
     if kept is not None and not await _may_follow_other_index(foreign, read, index):
         return kept
     first = next((stage for stage in reader.stages if stage.name != "$match"), None)
     if combines or not isinstance(first, SortStage) or first.sorter.needs_meta:
         return None
     return MatchOrder(first.sorter.spec, keeps_ties=False)
+
+
+def _only_filters_and_projects(read: Pipeline) -> bool:
+    is_simple = all(isinstance(stage, FilterStage | ProjectionStage) for stage in read.stages)
+    return is_simple and not (read.dependencies.calls_scripts or read.dependencies.metadata)
 
 
 async def _may_follow_other_index(stored: ForeignSource, read: Pipeline, index: Document) -> bool:

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from psdb_query.stages.joins.views import ExpandedView
+from psdb_query.stages.joins.views import ExpandedView, stored_of
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import ForeignSource, TimeSeries
 from psdb_query.stages.sort import SortStage
 
 
-def _stored(foreign: ForeignSource) -> ForeignSource:
-    return foreign.stored if isinstance(foreign, ExpandedView) else foreign
-
-
 def series_of(foreign: ForeignSource) -> TimeSeries | None:
     """Return the time series that a collection is, or that a view reads."""
-    return _stored(foreign).time_series
+    return stored_of(foreign).time_series
 
 
 def series_length(foreign: ForeignSource, path: str) -> int:
@@ -31,7 +27,7 @@ async def skips_by_time(foreign: ForeignSource, query: Pipeline) -> bool:
     """
     if (series := series_of(foreign)) is None:
         return False
-    stored, time = _stored(foreign), series.time_field
+    stored, time = stored_of(foreign), series.time_field
     filters = [stage for stage in (query.match, query.prefilter) if stage is not None]
     paths = {path for stage in filters for path in stage.filter.paths}
     later = next((stage for stage in query.stages[len(filters) :] if not stage.one_to_one), None)

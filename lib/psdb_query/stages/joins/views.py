@@ -36,6 +36,11 @@ async def open_foreign(run: Run, context: StageContext, db: str, name: str) -> F
     return ExpandedView(source, view, run.ports.foreign(db, view.context.collection), context)
 
 
+def stored_of(foreign: ForeignSource) -> ForeignSource:
+    """Return the collection of an expanded view, and any other source unchanged."""
+    return foreign.stored if isinstance(foreign, ExpandedView) else foreign
+
+
 class ExpandedView:
     """The `ForeignSource` of a view, with the indexes of its collection."""
 
