@@ -4,7 +4,7 @@
   table exceeds the memory limit, it scans the foreign collection once per block of local documents.
   If the local documents are few, a filtered scan reads only their matches.
 - An equality join with a sub-pipeline then runs the sub-pipeline over each document's matches.
-- An equality join with `$documents` does the same with those documents as the foreign side.
+- An equality join with `$documents` does the same with those documents; see `documents_join`.
 - An uncorrelated sub-pipeline, which uses no `let` variable and nothing random, runs once.
 - For a correlated sub-pipeline, the result of the stages before the first use of a variable is
   cached. If it exceeds the memory limit, the whole sub-pipeline runs for each document.
@@ -600,34 +600,6 @@ class EqualityPipelineJoin(EqualityJoin):
                 return await self._over(env, values, found)
         with self._full_read.counting(bool(waiting)):
             return await self._subquery(env, self._path, values)
-
-
-class DocumentsJoin(Join):
-    """An equality join with the output of `$documents`, followed by the remaining stages."""
-
-    def __init__(self, stage: JoinStage, run: Run) -> None:
-        super().__init__(stage, run)
-        spec = list(self._pipeline.spec)
-        self._generator = compile_slice(stage, spec[:1])
-        self._rest = compile_slice(stage, spec[1:])
-        self._is_correlated = varies(self._generator.dependencies, stage)
-        self._generated: HashTable | None = None
-
-    async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        results = []
-        for doc, env in zip(batch, envs, strict=True):
-            await self._run.ports.yield_point(1)
-            bound = self._stage.bind(doc, env)
-            table = await self._table(bound)
-            keys = [key_of(value, self._collation) for value in local_values(doc, self._parts)]
-            results.append(await run_over(self._rest, table.find(keys), self._run, bound))
-        return results
-
-    async def _table(self, env: Env) -> HashTable:
-        if self._generated is None or self._is_correlated:
-            self._generated = self._new_table()
-            self._generated.add(await collect(self._read(self._generator, env)) or [])
-        return self._generated
 
 
 class UncorrelatedJoin(Join):
