@@ -283,14 +283,15 @@ class SkewedScenario(Scenario):
             documents = [self._document(n) | ({"n": n} if name == "c" else {}) for n in range(size)]
             self._both(insert=name, documents=documents)
             self._placements[name] = self.sharded and self._place(name, may_move=False)
-        specs = [{"key": {path: -1}, "name": path} for path in "ktn"]
+        keys = {"k": {"k": -1, "o.x": 1}, "t": {"t": -1, "o.x": -1}, "n": {"n": -1}}
+        specs = [{"key": key, "name": name} for name, key in keys.items()]
         self.placed.append((DATABASE, {"createIndexes": "f", "indexes": specs}))
         rare = {"$match": ({"s": {("$eq", "$ne"): "b"}}, {"o.x": SMALL})}
         totals = {"$group": {"_id": ("$k", "$t", "$n"), "t": {"$sum": 1}, "n": {"$max": "$n"}}}
-        for number, stage in enumerate(
-            (rare, totals, (rare, {"$unset": "o"}, {"$sort": {"t": 1}}))
-        ):
-            name, stages = f"v{number}", source.expand([stage])
+        hiding = {"$unset": "o"}  # a join must still return the order of the indexes
+        views = ([rare, hiding], [totals], [(rare, hiding, {"$sort": {"t": 1}})])
+        for number, view in enumerate(views):
+            name, stages = f"v{number}", source.expand(view)
             self._both(create=name, viewOn="f", pipeline=stages)
             sizes[name], self._placements[name] = SKEWED, stages
         self._collations = dict.fromkeys(sizes, SIMPLE)
