@@ -26,6 +26,7 @@ _WAY = (1, -1)
 _META = ("m", "m.a", "m.a", "m.o.x", "m.tags")
 _VALUES = (1, 2, "a", "B", None)
 _NEARBY = {"p": {"$geoWithin": {"$centerSphere": [[1, 0], 0.03]}}}
+_IN_ELEMENT = {"m.o": {"$elemMatch": {"x": {"$in": [1, 2, "a"]}}}}
 
 
 def thresholds(rng):
@@ -48,7 +49,8 @@ class SeriesScenario:
         self._collation = source.expand((SIMPLE, SIMPLE, CASELESS))
         # Which shard's spelling of equal values represents a group is unspecified.
         value = _VALUES if self.sharded else (*_VALUES, 1.0, "A", "b")
-        nested = {"a": value, "o?": ({"x": value}, [{"x": 1}, {}]), "tags?": [Repeat(value, 0, 2)]}
+        inner = ({"x": value}, [{"x": value}, {}])
+        nested = {"a": value, "o?": inner, "tags?": [Repeat(value, 0, 2)]}
         arrays = not self.sharded and source.chance(0.15)
         meta = Weighted((5, nested), (2, value), (1, {}), (2 * arrays, [Repeat((1, nested), 0, 2)]))
         self._sources = (*source.expand([Repeat({"m": meta}, 2, 9)]), *[{}] * source.chance(0.5))
@@ -76,6 +78,8 @@ class SeriesScenario:
             self._add(createIndexes=name, indexes=[{"key": k, "name": "".join(k)} for k in keys])
         if source.chance(0.5):
             self._add(createIndexes="series", indexes=[{"key": {"p": "2dsphere"}, "name": "p"}])
+        if has_meta and source.chance(0.3):
+            self._add(createIndexes="series", indexes=[{"key": {"m.o.x": -1}, "name": "x"}])
 
     def _shard(self, name):
         """Move a part of a collection, which leaves orphans."""
@@ -138,7 +142,7 @@ class SeriesScenario:
         ordered = [{"$sort": by_time}, {"$limit": (1, 3)}]
         rest = self._source.random.choice([ordered, ordered if self.sharded else []])
         bounded = {"t": {RANGES: self._any_time}}
-        constant = (bounded, bounded | _NEARBY, self._filter())
+        constant = (bounded, bounded | _NEARBY, bounded | _IN_ELEMENT, self._filter())
         matches = Repeat({"$match": (correlated, constant)}, 0, 2)
         lookup = {
             "from": "series",

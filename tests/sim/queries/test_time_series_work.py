@@ -157,6 +157,19 @@ def test_a_join_keeps_its_order_beside_a_geospatial_index(member):
         assert joined(member, "c", BY_HOST, [nearby, bound])[0] == [[411, 401, 211, 201, 11, 1]]
 
 
+def test_a_join_keeps_its_order_beside_an_index_on_array_elements(member):
+    member.run(insert="hosts", documents=[{"_id": 1, "since": ago(3)}])
+    member.run(create="c", timeseries=WITH_META)
+    member.run(createIndexes="c", indexes=[{"key": {"m.tags.k": 1}, "name": "k"}])
+    documents = history(SHORT)
+    for each in documents:
+        each["m"]["tags"] = [{"k": each["v"] // 10 % 20}]
+    member.run(insert="c", documents=documents)
+    tagged = {"$match": {"m.tags": {"$elemMatch": {"k": {"$in": [1, 2]}}}}}
+    for bound in (SINCE, {"$match": {"t": {"$gte": ago(3)}}}):
+        assert joined(member, "c", BY_HOST, [tagged, bound])[0] == [[21, 11]]
+
+
 def test_a_join_whose_queries_skip_nothing_changes_to_a_full_read(member):
     member.run(insert="hosts", documents=[{"_id": 10 * n} for n in range(50)])
     member.run(create="c", timeseries=WITH_META)

@@ -37,8 +37,11 @@ async def skips_by_time(foreign: ForeignSource, query: Pipeline) -> bool:
         paths.update(later.sorter.paths)
     if not is_bounded or query.needs_index:
         return False
+    # An `$elemMatch` on a path can select an index on a field of its elements.
+    if any(f"{each}.".startswith(f"{path}.") for each in series.indexed_paths for path in paths):
+        return False
     collation = query.context.expressions.collation
     for path in sorted(paths):  # a wildcard index serves paths that it does not name
-        if path in series.indexed_paths or await stored.is_indexed(path, [0], collation):
+        if await stored.is_indexed(path, [0], collation):
             return False
     return True
