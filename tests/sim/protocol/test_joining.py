@@ -80,6 +80,25 @@ async def test_a_stream_misses_no_shard_that_joined_before_a_config_outage(clust
     assert await events == ["insert"]
 
 
+@pytest.mark.parametrize("absent", [[], [B, C]], ids=["merged", "forwarded"])
+@scripted
+async def test_a_driver_resumes_a_stream_throughout_a_config_outage(cluster, absent):
+    await remove(cluster, *absent)
+    await cluster.data(create="c")
+    opened, config = await watch(cluster), cluster.primary()
+    config.cut_power()
+    await cluster.data(insert="c", documents=[{}])
+    for _ in range(2):  # a driver gives up if the `aggregate` that resumes a stream fails
+        cursor = opened["cursor"]
+        more = await cluster.reply(DB, getMore=cursor["id"], collection="c")
+        assert more.get("errorLabels") == ["ResumableChangeStreamError"]
+        opened = await watch(cluster, resumeAfter=cursor["postBatchResumeToken"])
+        assert opened["ok"]
+    await config.start()
+    more = await cluster.data(getMore=opened["cursor"]["id"], collection="c")
+    assert [event["operationType"] for event in more["cursor"]["nextBatch"]] == ["insert"]
+
+
 @scripted
 async def test_a_stream_omits_what_a_set_did_before_it_joined(cluster):
     await cluster.data(create="c")

@@ -91,6 +91,9 @@ async def open_stream(request: Request[Router]) -> Any:
     }
     try:
         await _open_on_all(ports.passthrough, source, request.db, commands)
+        # Drivers give up if a resumption fails, so during an outage the first batch does the check.
+        if not router.routing.config.lacks_primary():
+            await _check_opened(source, ns)
         cursor, batch = await open_cursor(request, ns, source, size, is_stream=True)
         cursor.tailable = cursor.await_data = True
         return await _reply(router, cursor, batch, b"firstBatch", size)
@@ -233,7 +236,7 @@ def _shard_command(passthrough: Passthrough, start: Document, pipeline: EventPip
 async def _open_on_all(
     passthrough: Passthrough, source: MergedEvents, db: str, commands: dict[Shard, Document]
 ) -> None:
-    """Open a cursor on each shard, then verify that the list of shards has not changed."""
+    """Open a cursor on each shard."""
     collection = _collection_of(passthrough.body)
     replies = await asyncio.gather(
         *(passthrough.send(channel, db, command) for channel, command in commands.items()),
@@ -251,11 +254,15 @@ async def _open_on_all(
     source.open(streams)
     if failure is not None:
         raise failure
+
+
+async def _check_opened(source: MergedEvents, ns: str) -> None:
+    """Verify that the list of shards has not changed while the cursors were opened."""
     try:
         await source.check_shards()
     except MongoError as error:
         if error.code == Code.RETRY_CHANGE_STREAM:  # drivers resume only a stream that has opened
-            raise stale_placement(f"{db}.{collection}") from error
+            raise stale_placement(ns) from error
         raise
 
 
