@@ -249,13 +249,13 @@ class CatalogChanges:
     ) -> None:
         """Drop a database's collections in one log entry, or only those in `known` if given.
 
-        A cluster's database, for which they are given, exists without collections: its sharded ones
-        have just been dropped. Its primary shard still logs the drop, for change streams.
+        The drop of an emptied database is also logged, for change streams, because a cluster drops
+        its sharded collections first. A repeated call logs nothing.
         """
         async with self._exclusive(db):
             existing = list(self._catalog.by_name.get(db, {}).values())
             collections = existing if known is None else [c for c in existing if c in known]
-            if not collections and (existing or known is None or by):
+            if not collections and (existing or db not in self._catalog.emptied):
                 return
             changes: list[tuple[Collection, Document]] = [(c, _drop(c)) for c in collections]
             if len(collections) == len(existing):

@@ -48,6 +48,8 @@ class Catalog:
     Attributes:
         by_name: Collections by database name, then by collection name.
         by_uuid: Collections by the 16 bytes of their UUID.
+        emptied: The databases that have lost their last collection, and are not dropped yet. As on
+            MongoDB, a restart forgets them.
         discarded: The paths of dropped collections' files, which the next checkpoint removes.
         resized: The namespaces that have changed since `Totals.refresh`.
         history: The collections that namespaces used to refer to.
@@ -59,6 +61,7 @@ class Catalog:
         self._sessions = sessions
         self.by_name: dict[str, dict[str, Collection]] = {}
         self.by_uuid: dict[bytes, Collection] = {}
+        self.emptied: set[str] = set()
         self.discarded: list[str] = []
         self.budget: MemoryBudget | None = None
         self.resized: dict[str, None] = {}
@@ -81,6 +84,7 @@ class Catalog:
         del of_db[c.name]
         if not of_db:
             del self.by_name[c.db]
+            self.emptied.add(c.db)
         del self.by_uuid[bytes(c.uuid)]
         self.history.name_removed(c)
 
@@ -159,8 +163,9 @@ class Catalog:
     def _membership(self, _ns: str, _uuid: bytes, _change: Document, _wall_ms: int) -> None:
         """Do nothing: a configuration takes effect as soon as it is in the log."""
 
-    def _drop_database(self, _ns: str, _uuid: bytes, _change: Document, _wall_ms: int) -> None:
-        """Do nothing: the entry's other effects have dropped every collection."""
+    def _drop_database(self, ns: str, _uuid: bytes, _change: Document, _wall_ms: int) -> None:
+        """Forget the database, whose collections have all been dropped."""
+        self.emptied.discard(ns.partition(".")[0])
 
 
 _Apply = Callable[[Catalog, str, bytes, Document, int], None]

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from sim.operations.scripted import NS, A, B, scripted
+from sim.operations.scripted import DB, NS, A, B, scripted
 from sim.protocol.steps import (
     TRANSIENT,
     Transaction,
@@ -73,3 +73,41 @@ async def test_a_stream_reports_the_drop_of_a_database_of_sharded_collections(cl
             cursor = more["cursor"]
             events += [event["operationType"] for event in cursor["nextBatch"]]
     assert events == ["drop", "dropDatabase", "invalidate"][is_emptied:]
+
+
+async def cluster_events(cluster, work):
+    """Return the types of the events that `work` causes in the whole cluster."""
+    stage = {"$changeStream": {"allChangesForCluster": True}}
+    cursor = (await cluster.admin(aggregate=1, pipeline=[stage], cursor={}))["cursor"]
+    await work
+    events = []
+    for _ in range(5):
+        more = await cluster.admin(getMore=cursor["id"], collection="$cmd.aggregate")
+        events += [event["operationType"] for event in more["cursor"]["nextBatch"]]
+    return events
+
+
+@scripted
+async def test_a_stream_omits_the_drop_of_a_database_that_had_no_collection(cluster):
+    assert await cluster_events(cluster, cluster.data(dropDatabase=1)) == []
+
+
+@pytest.mark.parametrize("is_sharded", [False, True])
+@scripted
+async def test_a_stream_reports_a_repeated_drop_of_a_database_once(cluster, is_sharded):
+    async def drop():
+        config, command = cluster.primary(), cluster.reply(DB, dropDatabase=1)
+        async with held(cluster, cluster.primary(A), "_shardsvrDropDatabasePart", command):
+            engine = cluster.primary(A).member.engine
+
+            async def drop_and_crash(*arguments):
+                del engine.drop_database
+                await engine.drop_database(*arguments)
+                config.cut_power()
+                await config.start()
+
+            engine.drop_database = drop_and_crash
+        assert await cluster.config("databases") == []
+
+    await (on_two_shards(cluster) if is_sharded else cluster.data(create="c"))
+    assert await cluster_events(cluster, drop()) == ["drop", "dropDatabase"]
