@@ -74,6 +74,7 @@ async def test_a_stream_misses_no_shard_that_joined_before_a_config_outage(clust
     config = cluster.primary()
     config.cut_power()
     await asyncio.sleep(5)  # the routers notice
+    opened = await watch(cluster, resumeAfter=opened["cursor"]["postBatchResumeToken"])
     events = asyncio.ensure_future(resumed(cluster, opened))
     assert await is_waiting(events)
     await config.start()
