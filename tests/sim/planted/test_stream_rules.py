@@ -17,7 +17,7 @@ RULES = {
     "a_late_commit": (MEMBER + "stream.py", "self._settled(changes),", "changes,"),
     "events_keep_their_order": (MEMBER + "events.py", "if not staged:", "if True:"),
     "an_idle_shard": (ROUTER + "merged.py", "stream.advance_time(time)", "pass"),
-    "the_addition_of_a_shard": (ROUTER_COMMAND, "router.routing.topology != topology", "False"),
+    "the_addition_of_a_shard": (ROUTER + "merged.py", "routing.topology != topology", "False"),
     "of_a_removed_shard": (ROUTER_COMMAND, "and start < lost:", "and False:"),
     "each_version_within": (MEMBER + "events.py", "diff.apply(base, delta)", "before"),
     "from_before_the_upgrade": (MEMBER + "feed.py", "outline.format == 1", "False"),

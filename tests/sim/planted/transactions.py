@@ -151,7 +151,7 @@ FAULTS: tuple[Fault, ...] = (
     _by_seeds(
         "a snapshot may be older than a move",
         "psdb_shardsvr.sharding.placement_history",
-        "if changed > at:",
+        "if changed > snapshot.view.at:",
         "if False:",
     ),
     _by_seeds(
