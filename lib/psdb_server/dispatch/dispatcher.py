@@ -179,6 +179,9 @@ class CommandNode(NodeBase):
                 raise
             failure = op.cause_of(canceled)
             return self.error_message(labeled(failure, body), message)
+        except GeneratorExit:
+            outer_check = CHECK.get()  # the garbage collector runs in another request's context
+            raise
         finally:
             CHECK.set(outer_check)  # the connection's next request has the same context
             if op is None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+from contextvars import Context
 
 import pytest
 from bson.int64 import Int64
@@ -11,9 +12,11 @@ from bson.int64 import Int64
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import CHECK, pace
 from psdb_store.options import StoreOptions
+from psdb_wire.channel import LocalChannel
 from sim.deployment import SHARDS, Deployment
 from sim.interleavings.scenario import InterleavingScenario
 from sim.loop import SimLoop, run
+from support.stall_kit import message_of
 from support.thresholds import shrunk
 
 pytestmark = pytest.mark.slow
@@ -354,6 +357,18 @@ async def test_an_interrupted_operation_can_apply_a_committed_entry(db):
     CHECK.set(fail)
     engine.raft_log.advance_commit(index)
     assert applied
+
+
+@racing()
+async def test_an_abandoned_request_does_not_interrupt_the_one_that_collects_it(db):
+    member = db.deployment.primaries[0]
+    channel = LocalChannel(member.handle, lambda: 1)
+    waiting = message_of({"find": "c", "readConcern": {"level": "linearizable"}})
+    request, context = channel.request(waiting), Context()
+    context.run(CHECK.set, lambda _steps: pytest.fail("the check of another request"))
+    context.run(request.send, None)
+    request.close()
+    assert CHECK.get() is None
 
 
 async def queued(db, *commands):
