@@ -10,9 +10,9 @@ from markup import join, table
 from performance import ROOT, SUMMARY, read
 
 _METHOD: Final = (
-    "Other projects wrote the work in the first five rows. A ratio is PSDB's cost over that of "
-    "MongoDB 7.0 on the same two cores, so below 1 is faster. Each link gives the method and the "
-    "measured version."
+    "Other projects wrote the work in the first five rows. A ratio is PSDB's figure over that of "
+    "MongoDB 7.0 on the same two cores, so a CPU time below 1 is faster. Each link gives the "
+    "method and the measured version."
 )
 
 
@@ -74,8 +74,9 @@ def _ycsb() -> list[str]:
 
 def _tpcc() -> list[str]:
     text = _section("bench/README.md", "TPC-C")
-    (ratio,) = _find(r"([\d.]+)\stimes", text)
-    return ["[TPC-C](bench/README.md#tpc-c)", f"{ratio} times the CPU time"]
+    orders, cpu = re.findall(r"\| (\d+\.\d+ to \d+\.\d+) \|", text)
+    result = f"{orders} times the orders per second, at {cpu} times the CPU time for each"
+    return ["[TPC-C](bench/README.md#tpc-c), five runs", result]
 
 
 def _loads() -> list[str]:
