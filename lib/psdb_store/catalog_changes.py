@@ -249,8 +249,9 @@ class CatalogChanges:
     ) -> None:
         """Drop a database's collections in one log entry, or only those in `known` if given.
 
-        The drop of an emptied database is also logged, for change streams, because a cluster drops
-        its sharded collections first. A repeated call logs nothing.
+        The drop of an emptied database is also logged, for change streams, as on MongoDB. A cluster
+        relies on that, because it drops its sharded collections first. A repeated call logs
+        nothing.
         """
         async with self._exclusive(db):
             existing = list(self._catalog.by_name.get(db, {}).values())

@@ -111,3 +111,17 @@ async def test_a_stream_reports_a_repeated_drop_of_a_database_once(cluster, is_s
 
     await (on_two_shards(cluster) if is_sharded else cluster.data(create="c"))
     assert await cluster_events(cluster, drop()) == ["drop", "dropDatabase"]
+
+
+@scripted
+async def test_a_replica_set_reports_and_forgets_an_emptied_database_that_is_dropped(cluster):
+    node = await cluster.other_set("alone")
+    client, stage = cluster.direct(node), {"$changeStream": {}}
+    await client.command(DB, {"create": "c"})
+    await client.command(DB, {"drop": "c"})
+    opened = await client.command(DB, {"aggregate": 1, "pipeline": [stage], "cursor": {}})
+    await client.command(DB, {"dropDatabase": 1})
+    more = {"getMore": opened["cursor"]["id"], "collection": "$cmd.aggregate"}
+    events = (await client.command(DB, more))["cursor"]["nextBatch"]
+    assert [event["operationType"] for event in events] == ["dropDatabase", "invalidate"]
+    assert DB not in node.member.engine.catalog.emptied

@@ -230,7 +230,7 @@ async def drop_database(request: Request[Member]) -> Reply:
             Code.ILLEGAL_OPERATION, f"Dropping the '{request.db}' database is prohibited."
         )
     member = request.node
-    if request.db in member.engine.databases():
+    if request.db in member.engine.databases() or request.db in member.engine.catalog.emptied:
         collections = member.collections.of_database(request.op, request.db)
         await member.catalog.change(member.engine.drop_database(request.db), request.op)
         for collection in collections:
