@@ -80,6 +80,7 @@ async def build(
         index.conflicts, index.skipped, index.removed = {}, {}, set()
         c.building[index.name] = index
     c.index_list_changed()
+    check_not_aborted(c, indexes)  # the first read of a dropped collection has another error
     runs, done = [_new_runs(c) for _ in indexes], 0
     quiet, last_write = 0, log_end()
     has_excerpts = indexed_fields(indexes) is not None
