@@ -6,7 +6,6 @@ from contextlib import contextmanager
 from pymongo import MongoClient
 
 from support.backup_kit import good
-from support.ports import is_free
 from support.replication_kit import free_ports
 from support.servers import Server
 
@@ -72,10 +71,3 @@ def rows_of(listing):
 
 def good_documents(client):
     return client.shop.o.count_documents({"v": "good"})
-
-
-def consecutive_ports(count):
-    while True:
-        (first,) = free_ports(1)
-        if all(is_free(first + number) for number in range(1, count + 1)):
-            return first + 1

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -11,6 +12,7 @@ from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
 from psdb.launch.ports import Ports
+from support.ports import is_unbound
 from support.servers import Server
 from support.waiting import wait_until
 
@@ -25,11 +27,26 @@ def free_ports(count: int) -> list[int]:
 
     The latest ones stay reserved, so that no connection of another test takes them.
     """
-    ports = [_PORTS.reserve() for _ in range(count)]
-    _RESERVED.extend(ports)
+    return [_reserve(0) for _ in range(count)]
+
+
+def consecutive_ports(count: int) -> int:
+    """Return the first of `count` consecutive ports, reserved as those of `free_ports` are."""
+    while True:
+        first = _reserve(0)
+        others = range(first + 1, first + count)
+        with suppress(OSError):
+            # `is_free` would also accept a port that another test process has reserved.
+            if all(is_unbound(port) and _reserve(port) for port in others):
+                return first
+
+
+def _reserve(wanted: int) -> int:
+    port = _PORTS.reserve(wanted)
+    _RESERVED.append(port)
     while len(_RESERVED) > _RESERVED_MAX:
         _PORTS.release(_RESERVED.pop(0))
-    return ports
+    return port
 
 
 class Replicas:

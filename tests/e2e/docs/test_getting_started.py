@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from e2e.docs.code_blocks import DEFAULT_PORT, ROOT
-from support.manual_cluster import consecutive_ports
+from support.replication_kit import consecutive_ports
 from support.waiting import wait_until
 
 STEP = re.compile(r"```sh\n(.*?)```(?:\n\n```text\n(.*?)```)?|Press\sCtrl-C", re.DOTALL)

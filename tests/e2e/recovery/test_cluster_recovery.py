@@ -12,9 +12,9 @@ from e2e.docs.code_blocks import blocks
 from support.backup_kit import good
 from support.backup_kit import psdb as tool
 from support.errors import code_of
-from support.manual_cluster import SETS, ByHand, consecutive_ports, fill, good_documents, rows_of
+from support.manual_cluster import SETS, ByHand, fill, good_documents, rows_of
 from support.releases import checkout_of
-from support.replication_kit import free_ports
+from support.replication_kit import consecutive_ports, free_ports
 from support.servers import Server
 from support.waiting import wait_until
 

@@ -11,8 +11,8 @@ from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
 from support.backup_kit import good
-from support.manual_cluster import ByHand, consecutive_ports, fill, good_documents, rows_of
-from support.replication_kit import free_ports
+from support.manual_cluster import ByHand, fill, good_documents, rows_of
+from support.replication_kit import consecutive_ports, free_ports
 from support.servers import Server
 from support.waiting import wait_until
 
