@@ -58,15 +58,22 @@ class Work:
 
     Attributes:
         budget: The documents that it may still fetch.
+        misses_left: How many of those the filter may reject. Unlike the budget, this does not
+            grow with the expected result, which a rare filter never reaches.
     """
 
     def __init__(self) -> None:
         self.keys = self.documents = self._held_bytes = 0
-        self.budget = 0.0
+        self.budget = self.misses_left = 0.0
 
     def spend(self, fetches: float) -> None:
         self.budget -= fetches
         if self.budget < 0:
+            raise AbandonedError
+
+    def miss(self, count: int) -> None:
+        self.misses_left -= count
+        if self.misses_left < 0:
             raise AbandonedError
 
     def hold(self, records: list[Record]) -> list[Record]:
@@ -256,7 +263,9 @@ class SeriesScan:
         work.documents += len(entries)
         self._pace(_FETCH_STEPS * len(entries))
         state.warm(records := state.get_all([rid for _, rid in entries]))
-        return work.hold(self._selector.select(records))
+        found = self._selector.select(records)
+        work.miss(len(records) - len(found))
+        return work.hold(found)
 
 
 def _has_pattern(node: tree.Node) -> bool:

@@ -168,7 +168,7 @@ class _Search:
         )
         # Only the last rule evaluates the filter in the scan's order, and so fails as that does.
         for name, rule in rules[-1:] if can_fail(query.filter.tree, query.env) else rules:
-            self.work.budget = self._rows / _SCANNED_PER_FETCH
+            self.work.budget = self.work.misses_left = self._rows / _SCANNED_PER_FETCH
             with suppress(AbandonedError):
                 if name not in context.disabled and (node := rule()) is not None:
                     context.note_use(name)

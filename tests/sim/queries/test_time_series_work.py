@@ -212,6 +212,16 @@ def test_unique_metadata_is_searched_for_series_only_once(member, also):
     assert 0 < searched["keys"] - work["keys"] < 10
 
 
+@pytest.mark.parametrize("stages", [[LAST_SEEN], [LATEST, FIRST], [TOP]])
+def test_a_rare_filter_ends_the_search_for_the_ends_of_series_early(member, stages):
+    member.run(create="c", timeseries=WITH_META)
+    member.run(insert="c", documents=history(4 * SHORT))
+    stored, rare = 4 * SHORT * HOSTS, {"$match": {"v": 10 * 2 * SHORT}}
+    groups, work = member.values("c", rare, *stages, {"$count": "v"})
+    assert groups == [1]
+    assert stored < work["documents"] <= 1.02 * stored
+
+
 def test_a_cursor_rechecks_metadata_and_outlives_the_index(member):
     member.run(create="c", timeseries=WITH_META)
     member.run(insert="c", documents=history(SHORT))
