@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-import socket
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from urllib.error import HTTPError
@@ -14,7 +12,7 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
-from support.replication_kit import free_ports
+from support.replication_kit import consecutive_ports, free_ports
 from support.servers import Server
 from support.waiting import wait_until
 
@@ -43,19 +41,9 @@ def test_a_router(tmp_path: Path) -> None:
             urlopen(f"http://127.0.0.1:{port}/other", timeout=10)
 
 
-def two_free_ports() -> int:
-    """Return a free port whose successor is free too."""
-    while True:
-        with socket.socket() as one, socket.socket() as two, suppress(OSError, OverflowError):
-            one.bind(("127.0.0.1", 0))
-            port: int = one.getsockname()[1]
-            two.bind(("127.0.0.1", port + 1))
-            return port
-
-
 @pytest.mark.workload
 def test_each_member_of_a_set_has_a_port(tmp_path: Path) -> None:
-    port = two_free_ports()
+    port = consecutive_ports(2)
     flags = ("--replset", "rs0", "--replicas", "2", "--metricsPort", str(port))
     with Cluster(tmp_path / "data", *flags):
         for at, state in ((port, 1), (port + 1, 2)):
