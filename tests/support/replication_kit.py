@@ -35,7 +35,7 @@ def consecutive_ports(count: int) -> int:
     while True:
         first = _reserve(0)
         others = range(first + 1, first + count)
-        with suppress(OSError):
+        with suppress(OSError, OverflowError):
             # `is_free` would also accept a port that another test process has reserved.
             if all(is_unbound(port) and _reserve(port) for port in others):
                 return first
