@@ -17,6 +17,7 @@ const pause = (ms) => new Promise((done) => { setTimeout(done, ms); });
 let cluster = new ClusterView();
 let data = new DataView(failed);
 let loggedIn = () => {};
+let isLoggingOut = false;
 
 /** Handles the initial URL and every later one. The edit token is removed from the address bar. */
 async function navigate() {
@@ -64,6 +65,8 @@ function route() {
 }
 
 function failed(error) {
+  // Logging out reloads the page, which would discard what the user has typed into the form.
+  if (isLoggingOut) return;
   if (error instanceof LoginRequired && !document.getElementById("login")) showLogin();
 }
 
@@ -145,7 +148,13 @@ async function poll() {
 }
 
 logout.addEventListener("click", async () => {
-  await callApi("logout");
+  isLoggingOut = true;
+  try {
+    await callApi("logout");
+  } catch (error) {
+    isLoggingOut = false;
+    throw error;
+  }
   location.reload();
 });
 window.addEventListener("hashchange", navigate);
