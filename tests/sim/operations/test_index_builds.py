@@ -59,6 +59,7 @@ async def test_an_event_during_a_build(cluster, monkeypatch, spec, event):
         wanted = {"e": wanted["c"]}
     elif event == "drop":
         await cluster.data(drop="c")
+        await cluster.primary(B).member.engine.checkpoint()  # discards the collection's files
         wanted = {}
     elif event == "failover":
         await cluster.restart(cluster.primary())
