@@ -2,7 +2,7 @@
 
     pip install -r examples/langchain/requirements.txt
     psdb up &
-    python examples/langchain/ask_the_manual.py "What if the disk fills up?"
+    python examples/langchain/ask_the_manual.py "What happens when the disk is full?"
 
 The first run downloads the embedding model (90 MB) from Hugging Face. No API key is needed.
 """
