@@ -149,12 +149,8 @@ async function poll() {
 
 logout.addEventListener("click", async () => {
   isLoggingOut = true;
-  try {
-    await callApi("logout");
-  } catch (error) {
-    isLoggingOut = false;
-    throw error;
-  }
+  // If the request fails, the reloaded page shows whether the session has ended.
+  await Promise.allSettled([callApi("logout")]);
   location.reload();
 });
 window.addEventListener("hashchange", navigate);

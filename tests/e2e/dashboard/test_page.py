@@ -19,13 +19,13 @@ from support.waiting import wait_until
 EVIL = "<img src=x onerror=document.title='evil'>"
 BUSY = "for (let i = 0; i < 30000000; i++) {} return true"
 OVERFLOW = "return page.evaluate(() => document.documentElement.scrollWidth - innerWidth)"
-# Holds the reply to the logout until a poll has found the session closed.
+# Holds the reply to the logout until a poll has found the session closed. `value` loses it.
 SLOW_LOGOUT = """
 await page.route('**/api/logout', async (route) => {
   const refused = page.waitForResponse((reply) => reply.status() === 401);
   const response = await route.fetch();
   await (await refused).finished();
-  await route.fulfill({response});
+  await (value ? route.abort() : route.fulfill({response}));
 }, {times: 1});
 await page.evaluate(() => addEventListener('pagehide', () => {
   sessionStorage.discardedForms = document.querySelectorAll('#login').length;
@@ -206,7 +206,8 @@ def test_login(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> No
             browser.waits_for(".error:has-text('Authentication failed')")
             browser.does(fill, "secret")
             browser.waits_for(".set")
-            discarded_forms = browser.does(SLOW_LOGOUT)
-            assert discarded_forms == 0
-            browser.does(fill, "secret")
-            browser.waits_for(".set")
+            for is_reply_lost in (False, True):
+                discarded_forms = browser.does(SLOW_LOGOUT, is_reply_lost)
+                assert discarded_forms == 0
+                browser.does(fill, "secret")
+                browser.waits_for(".set")
