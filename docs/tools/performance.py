@@ -34,7 +34,8 @@ def page() -> str:
     )
     machine = (
         f"The machine is a shared virtual machine ({results['machine']}), otherwise idle. Its "
-        "speed can vary by a factor of two within minutes, so compare figures only within a table. "
+        "speed can vary by a factor of two within minutes, and its processor differs between runs, "
+        "so compare figures only within a table. "
         "The interpreter is CPython 3.11.7, built by GCC 12 as a shared library without "
         "profile-guided or link-time optimization. An optimized build, such as conda-forge's, is "
         "about 1.2 times as fast."
