@@ -57,6 +57,7 @@ class Balancer:
         """Run rounds until cancelled, whenever this member is primary and balancing is enabled."""
         while True:
             self.wake.clear()
+            self._prune()
             attempts, settings = 0, self.settings()
             if self._role.is_primary and settings.is_on and settings.is_in_window:
                 self.in_round = True
@@ -70,6 +71,16 @@ class Balancer:
             with suppress(TimeoutError):
                 async with asyncio.timeout(BUSY_SECONDS if attempts else ROUND_SECONDS):
                     await self.wake.wait()
+
+    def _prune(self) -> None:
+        """Release outdated state. A round cannot do that, because no further one may run."""
+        store = self.cluster.store
+        self.setbacks.prune()
+        self._placements = {
+            ns: placement
+            for ns, placement in self._placements.items()
+            if store.find("collections", ns) == placement.chunk_map.row
+        }
 
     def settings(self) -> Settings:
         """Return the current settings, and log those that have become unusable."""
@@ -86,7 +97,6 @@ class Balancer:
         if not store.documents("collections"):
             return 0
         started = store.world.clock.monotonic()
-        self.setbacks.prune()
         for row in self._collections():
             await self._split_at_zones(row)
         shards = await survey(self.cluster)

@@ -8,7 +8,7 @@ import pytest
 from bson.max_key import MaxKey
 from bson.min_key import MinKey
 
-from psdb_configsvr.balancer.loop import Balancer
+from psdb_configsvr.balancer.loop import ROUND_SECONDS, Balancer
 from psdb_server.diagnostics.prometheus import exposition
 from sim.operations.scripted import NS, A, B, C, scripted
 
@@ -252,3 +252,15 @@ async def test_rounds_without_work_are_counted(cluster):
         assert (await cluster.admin(balancerStatus=1))["numBalancerRounds"] > before[
             "numBalancerRounds"
         ]
+
+
+@pytest.mark.parametrize("command", ["balancerStart", "balancerStop"])
+@scripted
+async def test_the_chunks_of_a_dropped_collection_are_released(cluster, command):
+    await cluster.shard(splits=[10])
+    balancer = cluster.primary().member.balancer
+    await cluster.admin(balancerStart=1)
+    await cluster.until(lambda: NS in balancer._placements)
+    await cluster.admin(**{command: 1})
+    await cluster.data(drop="c")
+    await cluster.until(lambda: not balancer._placements, seconds=2 * ROUND_SECONDS)
