@@ -81,7 +81,6 @@ def test_commands_leave_no_cyclic_garbage(kind: str, size: int, tmp_path: Path) 
 
 
 BOUNDED = {
-    "Attempt.used": "as Operation",
     "Collection.dirty": "documents of config.changelog and config.migrationOutcomes",
     "Collection.ids": "config.migrationOutcomes names the recently dropped databases",
     "Counters.absent": "the statistics of top for 1,000 missing collections",
@@ -89,7 +88,6 @@ BOUNDED = {
     "Journal._recent": "the newest 4 MiB of the log",
     "RecentLines.recent": "the last 1024 lines of getLog",
     "RecentLines.warnings": "the last 1024 warnings of getLog",
-    "Operation": "the one that set a timer, which has its context",
     "PreparedParts._prepared": "a router's pipelines, within 32 MiB",
     "RequestTemplate": "64 requests of each open connection",
     "RequestTemplate.body": "as RequestTemplate",
@@ -125,6 +123,13 @@ def use_and_drop(client: MongoClient[Any], name: str) -> None:
     client.drop_database(name)
 
 
+def retaining_places(server: ProbedServer) -> set[str]:
+    """Return the unbounded structures that refer to a dropped namespace."""
+    found = server.garbage()
+    assert not found["errors"], json.dumps(found, indent=1)
+    return found["kept"].keys() - BOUNDED.keys()
+
+
 @pytest.mark.workload
 def test_dropped_namespaces_are_not_retained(tmp_path: Path) -> None:
     """No table, cache or list refers to a dropped database or collection."""
@@ -134,9 +139,12 @@ def test_dropped_namespaces_are_not_retained(tmp_path: Path) -> None:
             for number in range(3):
                 use_and_drop(client, f"vanished{number}")
             client.admin.command("fsync", 1)
-            found = servers[0].garbage()
-            assert not found["errors"], json.dumps(found, indent=1)
-            assert {place: n for place, n in found["kept"].items() if place not in BOUNDED} == {}
+            # The journal's idle timer holds the context of the request that set it, and the
+            # balancer notices a drop only when it wakes.
+            deadline = time.monotonic() + 60
+            while places := retaining_places(servers[0]):
+                assert time.monotonic() < deadline, places
+                time.sleep(3)  # that timer needs two seconds in which no probe blocks the server
 
 
 @pytest.mark.long
