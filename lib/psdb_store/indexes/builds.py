@@ -80,22 +80,25 @@ async def build(
         index.conflicts, index.skipped, index.removed = {}, {}, set()
         c.building[index.name] = index
     c.index_list_changed()
-    check_not_aborted(c, indexes)  # the first read of a dropped collection has another error
     runs, done = [_new_runs(c) for _ in indexes], 0
     quiet, last_write = 0, log_end()
     has_excerpts = indexed_fields(indexes) is not None
     step = max(1, slice_documents // _YIELDS_PER_BATCH)
     after, size = None, slice_documents
-    while rids := next(c.rid_slices(after, size), None):
-        quiet, last_write = quiet + 1 if log_end() == last_write else 0, log_end()
-        is_quiet = quiet > _QUIET_BATCHES and has_excerpts
-        after, size = rids[-1], slice_documents * (_QUIET_SLICES if is_quiet and c.pages else 1)
-        steps = (rids[start : start + step] for start in range(0, len(rids), step))
-        for batch in _pieces(c, rids) if is_quiet else steps:
-            done += await hosted_for_all(_collect(runs, indexes, c, batch))
-            await end_step()
-    for index, collected in zip(indexes, runs, strict=True):
-        await _insert_collected(index, collected, slice_documents, end_step)
+    try:
+        while rids := next(c.rid_slices(after, size), None):
+            quiet, last_write = quiet + 1 if log_end() == last_write else 0, log_end()
+            is_quiet = quiet > _QUIET_BATCHES and has_excerpts
+            after, size = rids[-1], slice_documents * (_QUIET_SLICES if is_quiet and c.pages else 1)
+            steps = (rids[start : start + step] for start in range(0, len(rids), step))
+            for batch in _pieces(c, rids) if is_quiet else steps:
+                done += await hosted_for_all(_collect(runs, indexes, c, batch))
+                await end_step()
+        for index, collected in zip(indexes, runs, strict=True):
+            await _insert_collected(index, collected, slice_documents, end_step)
+    except MongoError:
+        check_not_aborted(c, indexes)  # a read of a dropped collection's files has another error
+        raise
 
 
 async def _insert_collected(

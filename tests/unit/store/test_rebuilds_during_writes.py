@@ -6,6 +6,7 @@ import pytest
 
 from psdb_base.documents.order import key
 from psdb_base.encoding.bson_codec import encode
+from psdb_base.errors import Code, MongoError
 from psdb_store.indexes import builds
 from psdb_store.indexes.btree import BTree
 from psdb_store.pages.page_files import PageFile
@@ -109,5 +110,24 @@ def test_a_collection_can_be_paged_while_an_index_is_refilled():
         await put(engine, c, {"_id": -1, "a": 3})
         await engine.checkpoint()
         check_consistent(engine)
+
+    run(scenario, SimDisk())
+
+
+def test_a_build_is_aborted_if_its_files_are_discarded_within_a_batch(monkeypatch):
+    collect = builds._collect
+
+    async def scenario(world):
+        async def after_a_drop(*arguments):
+            await engine.drop_collection(c)
+            await engine.checkpoint()
+            return await collect(*arguments)
+
+        engine, c = await indexed(world, eager_documents=0)
+        await engine.checkpoint()
+        monkeypatch.setattr(builds, "_collect", after_a_drop)
+        with pytest.raises(MongoError) as refused:
+            await engine.create_index(c, {"key": {"a": -1}, "name": "descending"})
+        assert refused.value.code == Code.INDEX_BUILD_ABORTED
 
     run(scenario, SimDisk())
