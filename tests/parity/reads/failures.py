@@ -86,14 +86,35 @@ HAZARDS = {
 VARIABLES = {"one": 1, "some": [1, 2]}
 
 
-def _document(rng, number):
+def _document(rng, number, regular_share=0.75):
     """The field `valid` has a flag for each regular field, so that a stage can compute a guard."""
     document = {"_id": number, "k": number % 4, "valid": {}}
     for name, hazard in HAZARDS.items():
-        document["valid"][name] = is_valid = rng.random() < 0.75
+        document["valid"][name] = is_valid = rng.random() < regular_share
         if (value := rng.choice(hazard.regular if is_valid else hazard.irregular)) is not None:
             document[name] = value
     return document
+
+
+def _measurement(rng, number):
+    """Only the series that the joins ask for has no irregular value."""
+    regular_share = 1 if number % 4 == 1 else 0.75
+    series = {"t": datetime(2024, 1, 1 + number), "m": {"k": number % 4}}
+    return _document(rng, number, regular_share) | series
+
+
+def _series_join(rng):
+    """Return a join with one series, whose condition would fail on the others."""
+    number = rng.choice(rng.choice(list(HAZARDS.values())).numbers)
+    since = {"$gte": ["$t", {"$add": [datetime(2024, 1, 9), "$$one"]}]}
+    conditions = [{"$gt": [number, 1]}, {"$eq": ["$m.k", "$$one"]}, *[since] * rng.randrange(2)]
+    rng.shuffle(conditions)
+    conditions = rng.choice([conditions, [{"$and": conditions}]])
+    latest = [{"$sort": {"t": -1}}, {"$limit": 2}] * rng.randrange(2)
+    stages = [*({"$match": {"$expr": each}} for each in conditions), *latest]
+    join = {"from": "series", "let": {"one": "$_id"}, "pipeline": stages, "as": "j"}
+    # MongoDB returns the fields of a measurement in another order.
+    return [{"$match": {"_id": 1}}, {"$lookup": join}, {"$unwind": "$j"}, {"$project": {"j.t": 1}}]
 
 
 class _Pipeline:
@@ -167,6 +188,10 @@ class FailingScenario:
         for name in rng.sample(["k", *HAZARDS], rng.choice([0, 2])):
             index = {"key": {name: 1}, "name": name}
             commands.append({"createIndexes": "c", "indexes": [index]})
+        commands += [
+            {"create": "series", "timeseries": {"timeField": "t", "metaField": "m"}},
+            {"insert": "series", "documents": [_measurement(rng, n) for n in range(24)]},
+        ]
         cases = [self._case(rng, f"v{number}") for number in range(CASES)]
         self.cases = [cases[at] for at in chosen]
         commands += [command for case in self.cases for command in case]
@@ -177,7 +202,7 @@ class FailingScenario:
 
     @staticmethod
     def _case(rng, view):
-        stages, form = _Pipeline(rng).stages, rng.randrange(6)
+        stages, form = _Pipeline(rng).stages, rng.randrange(7)
         if form == 0 and not any(f"$${name}" in repr(stages[:-1]) for name in VARIABLES):
             return [
                 {"create": view, "viewOn": "c", "pipeline": stages[:-1]},
@@ -189,6 +214,8 @@ class FailingScenario:
         elif form == 2:
             stages.append({"$group": {"_id": "$k", "documents": {"$push": "$$ROOT"}}})
             stages.append({"$unwind": "$documents"})
+        elif form == 3:
+            stages = _series_join(rng)
         return [{"aggregate": "c", "pipeline": stages, "cursor": {}, "let": VARIABLES}]
 
 

@@ -146,6 +146,25 @@ def test_a_join_that_bounds_the_time_examines_no_more_of_a_longer_history(member
         assert work["documents"] <= before["documents"] < SHORT, join
 
 
+@pytest.mark.parametrize(
+    ("bound", "expected"),
+    [([SINCE], [[11, 1], [22, 12, 2]]), ([LATEST, {"$limit": 1}], [[1], [2]])],
+)
+def test_a_join_fails_only_on_the_series_that_it_needs(member, bound, expected):
+    member.run(insert="hosts", documents=[{"_id": n, "since": ago(n)} for n in (1, 2)])
+    member.run(create="c", timeseries=WITH_META)
+    states = [
+        each | {"state": "open" if each["m"]["host"] == 3 else "1"} for each in history(SHORT)
+    ]
+    member.run(insert="c", documents=states)
+    conditions = [{"$gt": [{"$toInt": "$state"}, 0]}, SAME_HOST["$match"]["$expr"]]
+    stages = [{"$match": {"$expr": {"$and": conditions}}}, *bound]
+    assert joined(member, "c", {}, stages)[0] == expected
+    member.run(insert="hosts", documents=[{"_id": 3, "since": ago(3)}])
+    with pytest.raises(AssertionError, match="241"):
+        joined(member, "c", {}, stages)
+
+
 def test_a_join_keeps_its_order_beside_a_geospatial_index(member):
     member.run(insert="hosts", documents=[{"_id": 1, "since": ago(45)}])
     member.run(create="c", timeseries=WITH_META)

@@ -317,7 +317,7 @@ class RandomViewJoin(Join):
 
 
 class TimeSeriesJoin(Join):
-    """A nested loop that changes to `fallback` if its queries would cost more than that.
+    """A nested loop that changes to `fallback` if its queries fail, or would cost more than that.
 
     Args:
         length: The length of a series, if the fallback can decode only the series that it needs.
@@ -335,7 +335,11 @@ class TimeSeriesJoin(Join):
         return min(size, size / COLUMN_SPEEDUP + (self._queries + waiting) * self._length)
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        results = [] if self._has_fallen_back else await self._by_queries(batch, envs)
+        results: list[Batch] = []
+        if not self._has_fallen_back:
+            # A query can fail on another series, which the fallback excludes first.
+            with self._full_read.optional():
+                results = await self._by_queries(batch, envs)
         if (done := len(results)) < len(batch):
             other, self._has_fallen_back = self._fallback, True
             other.local = self.local
