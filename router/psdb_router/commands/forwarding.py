@@ -193,6 +193,8 @@ async def _route(request: Request[Router], route: Route, name: str) -> Any:
 def _run_on(placement: Target | ChunkMap, request: Request[Router], route: Route) -> Awaitable[Any]:
     """Forward a command to its collection's only shard, or call the route's sharded handler."""
     if isinstance(placement, Target):
+        if not placement.exists and request.op.transaction is not None:
+            request.op.transaction.check_not_dropped(request.db)
         if not route.alters_metadata or placement.moved is None:
             return request.node.forwarder.forward(
                 request, placement.channel, placement.routed, opens_cursor=route.opens_cursor

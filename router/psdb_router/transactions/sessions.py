@@ -102,6 +102,7 @@ class RoutedTransaction:
         self.participants: dict[Shard, Participant] = {}
         self.foreign: ForeignTransaction | None = None
         self._native_databases: set[str] = set()
+        self._confirmed_databases: set[str] = set()
         self.ended = self.committed = self.reads_confirmed = False
         self.abort_cause: MongoError | None = None
         self.execution: bytes | None = None
@@ -139,7 +140,21 @@ class RoutedTransaction:
             participant.begun = code_of(reply) not in _NOT_BEGUN
             if self.foreign and not participant.begun:  # the database has moved back
                 self.foreign, self.participants = None, {}
+        if message.routed is not None and not code_of(reply):
+            self._confirmed_databases.add(body.get("$db", ""))
         return reply
+
+    def check_not_dropped(self, missing_db: str) -> None:
+        """Raise NoSuchTransaction (251) if the transaction has used a database that is now missing.
+
+        The drop has aborted the transaction on the database's own shard. Any other shard would
+        start it again, and answer as for an empty database.
+        """
+        if missing_db in self._confirmed_databases:
+            raise MongoError(
+                Code.NO_SUCH_TRANSACTION,
+                f"the transaction was aborted because database {missing_db} was dropped",
+            )
 
     async def _confine_to_engine(self, channel: Shard) -> Shard:
         """Return the channel for a statement if it or the transaction involves a foreign shard.

@@ -56,6 +56,25 @@ async def test_a_transaction_recreates_a_database_that_another_shard_has_dropped
     assert await cluster.inner.find_all("e", {"find": "c"}) == numbered([2])
 
 
+@pytest.mark.parametrize(
+    "read",
+    [
+        {"find": "c"},
+        {"distinct": "c", "key": "k"},
+        {"aggregate": "c", "pipeline": [], "cursor": {}},
+    ],
+)
+@pytest.mark.parametrize("level", ["local", "snapshot"])
+@scripted
+async def test_a_transaction_does_not_see_its_database_vanish(cluster, level, read):
+    await cluster.admin(enableSharding="e", primaryShard=B)
+    await cluster.inner.command("e", {"insert": "c", "documents": numbered([1])})
+    transaction = Transaction(cluster, level)
+    assert (await transaction.run("e", find="c"))["cursor"]["firstBatch"] == numbered([1])
+    await cluster.inner.command("e", {"dropDatabase": 1})
+    assert (await transaction.run("e", **read)).get("errorLabels") == TRANSIENT
+
+
 @pytest.mark.parametrize("is_emptied", [False, True])
 @scripted(members=2)
 async def test_a_stream_reports_the_drop_of_a_database_of_sharded_collections(cluster, is_emptied):
