@@ -10,6 +10,7 @@ import pytest
 from support.sources import ROOT
 
 RELEASES = {
+    "0.8.0": "92bc80e3",
     "0.7.0": "2dc39a79",
     "0.6.0": "298ba9ce",
     "0.5.0": "3792afb1",
