@@ -203,6 +203,10 @@ class NodeBase:
         """Close an exhaust cursor whose client disconnected. `body` is its `getMore`."""
         await self.cursors.kill(cursor_id)
 
+    def is_change_stream(self, cursor_id: int) -> bool:  # noqa: ARG002
+        """Return whether a router's cursor is a change stream, for errors outside its handler."""
+        return False
+
     def cursor_fields(self, cursor: Cursor) -> Document:  # noqa: ARG002
         """Return an idle cursor's plan details for `currentOp`."""
         return {}

@@ -46,6 +46,20 @@ def shield(work: Awaitable[T]) -> asyncio.Future[T]:
     return outer
 
 
+async def first_done(*futures: asyncio.Future[Any]) -> None:
+    """Wait until one of some futures is done. Unlike `asyncio.wait`, this iterates over no set."""
+    done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def finish(finished: asyncio.Future[Any]) -> None:
+        retrieve_error(finished)  # the caller may stop before it reads the result
+        if not done.done():
+            done.set_result(None)
+
+    for future in futures:
+        future.add_done_callback(finish)
+    await done
+
+
 async def gather(works: Sequence[Awaitable[T]]) -> list[T]:
     """Like `asyncio.gather`, but a single awaitable runs in the caller's task."""
     return [await works[0]] if len(works) == 1 else await asyncio.gather(*works)

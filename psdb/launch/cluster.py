@@ -125,7 +125,7 @@ class LocalCluster:
                     f"{member.identity.config_host}: start each server at its original address",
                 )
             command: Document = {"_configsvrAddShard": 1, "host": host_of(name), "name": name}
-            await self.router.routing.config.command("admin", command)
+            await self.router.routing.config.from_primary("admin", command)
             await self.config.peers.peer(host_of(name)).command(
                 "admin",
                 {

@@ -93,7 +93,7 @@ async def _profile(request: Request[Any]) -> Any:
     router: LocalRouter = request.node
     target = await router.routing.primary_target(request.db, create=False)
     reply = await router.forwarder.forward(request, target.channel, target.routed)
-    changed = router.config if target.channel is router.routing.config else router.shard
+    changed = router.config if target.channel is router.routing.config.channel else router.shard
     for node in (router, router.config, router.shard):
         node.slow_log.slow_ms = changed.slow_log.slow_ms
         node.slow_log.sample_rate = changed.slow_log.sample_rate
@@ -126,7 +126,7 @@ async def _list_databases(request: Request[Any]) -> Any:
     if (request.connection.client or {}).get("application", {}).get("name") != "mongodump":
         return await list_databases(request)
     query = {"unsplittable": {"$ne": True}, "_id": {"$ne": "config.system.sessions"}}
-    sharded = await router.routing.config.command(
+    sharded = await router.routing.config.from_primary(
         "config", {"count": "collections", "query": query}
     )
     is_cluster = sharded["n"] or len(await router.routing.shard_rows()) > 1

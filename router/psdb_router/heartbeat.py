@@ -1,7 +1,7 @@
 """The router's heartbeat, which keeps its document in `config.mongos` current.
 
-Each heartbeat also saves the sampled queries, and its reply lists the collections to sample. It
-then reloads the list of shards, which is how an idle router learns of a removal.
+Each heartbeat also reloads the list of shards, which is how an idle router learns of a removal. It
+saves the sampled queries, and its reply lists the collections to sample.
 """
 
 from __future__ import annotations
@@ -56,8 +56,11 @@ class Heartbeat:
             await asyncio.sleep(PING_SECONDS)
 
     async def send(self) -> None:
+        await self._routing.refresh_shards()  # first, because it needs no primary
+        for channel in self._routing.channels():
+            channel.follow()  # so that a shard is known to be down before a request could choose it
         await self._sampler.save()
-        reply = await self._routing.config.command(
+        reply = await self._routing.config.from_primary(
             "admin",
             {
                 "_configsvrReportRouter": 1,
@@ -69,4 +72,3 @@ class Heartbeat:
             },
         )
         self._sampler.analyzers = {row["_id"]: row for row in reply.get("analyzers", ())}
-        await self._routing.refresh_shards()

@@ -19,7 +19,8 @@ from msgspec import Struct, field
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_server.dispatch.error_labels import RETRYABLE_CODES
+from psdb_router.any_shard import is_down
+from psdb_server.dispatch.error_labels import OUTAGE_CODES
 from psdb_server.peers.shards import Shard
 from psdb_world.background import BackgroundTasks
 from psdb_world.futures import shield
@@ -30,7 +31,6 @@ _IDS_MAX: Final = 100_000
 """Limits the memory of a backlog, since one command can list thousands of sessions."""
 _CONNECTIONS_MAX: Final = 8
 _DELIVERY_SECONDS: Final = 60.0
-_UNREACHABLE: Final = RETRYABLE_CODES | {int(Code.FAILED_TO_SATISFY_READ_PREFERENCE)}
 
 _Delivery: TypeAlias = asyncio.Task[Document | None]
 
@@ -56,7 +56,7 @@ class Housekeeping:
     async def send(self, shard: Shard, db: str, command: Document) -> Document | None:
         """Return a shard's reply, or None if it is not prompt. Raises the error of a refusal."""
         delivery = self._start(shard, db, command)
-        if delivery is None or _is_down(shard) or (backlog := self._backlogs[shard]).is_late:
+        if delivery is None or is_down(shard) or (backlog := self._backlogs[shard]).is_late:
             return None
         await _wait_briefly(delivery)
         backlog.is_late = not delivery.done()
@@ -74,7 +74,7 @@ class Housekeeping:
         """
         deliveries = [self._start(shard, "admin", command) for shard in shards]
         for shard, delivery in zip(shards, deliveries, strict=True):
-            while delivery is not None and not delivery.done() and not _is_down(shard):
+            while delivery is not None and not delivery.done() and not is_down(shard):
                 await _wait_briefly(delivery)
         if not all(one is not None and one.done() and one.result() for one in deliveries):
             raise MongoError(Code.HOST_UNREACHABLE, "Failed to kill on some hosts")
@@ -102,7 +102,7 @@ class Housekeeping:
                 async with asyncio.timeout(_DELIVERY_SECONDS), backlog.connections:
                     reply = await shard.command(db, command)
             except (TimeoutError, MongoError) as error:
-                if isinstance(error, MongoError) and error.code not in _UNREACHABLE:
+                if isinstance(error, MongoError) and error.code not in OUTAGE_CODES:
                     raise
                 return None
             finally:
@@ -121,8 +121,3 @@ async def _wait_briefly(task: asyncio.Task[Any]) -> None:
     with suppress(TimeoutError, MongoError):
         async with asyncio.timeout(GRACE_SECONDS):
             await shield(task)
-
-
-def _is_down(shard: Shard) -> bool:
-    """A replica set also lacks a primary before its first contact, but has no failures then."""
-    return shard.lacks_primary() and bool(shard.failures())

@@ -10,11 +10,11 @@ from bson.binary import Binary
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
+from psdb_router.config_servers import ConfigServers
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.declarations.table import declared
 from psdb_server.dispatch.command import Request
 from psdb_server.peers.messages import STATEMENT_FIELDS
-from psdb_server.peers.shards import Shard
 from psdb_world.ports import World
 
 _SAMPLED: Final = ("find", "aggregate", "count", "distinct", "update", "delete", "findAndModify")
@@ -30,7 +30,7 @@ class QuerySampler:
         analyzers: The sampled collections by namespace, each with this router's sample rate.
     """
 
-    def __init__(self, world: World, config: Shard) -> None:
+    def __init__(self, world: World, config: ConfigServers) -> None:
         self._world = world
         self._config = config
         self.analyzers: dict[str, Document] = {}
@@ -65,14 +65,14 @@ class QuerySampler:
         taken, self._taken = self._taken, []
         if taken:
             with suppress(MongoError):
-                await self._config.command(
+                await self._config.from_primary(
                     "config", {"insert": "sampledQueries", "documents": taken, "ordered": False}
                 )
 
     async def saved(self, spec: Document) -> list[Document]:
         """Return the saved samples, from all routers, that match a filter."""
         await self.save()
-        reply = await self._config.command(
+        reply = await self._config.from_primary(
             "config", {"find": "sampledQueries", "filter": spec, "batchSize": 1_000_000}
         )
         rows: list[Document] = reply["cursor"]["firstBatch"]

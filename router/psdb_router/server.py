@@ -6,9 +6,10 @@ component refers back to the router.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from bson.timestamp import Timestamp
 
@@ -23,6 +24,7 @@ from psdb_router.catalog.attempts import note_confirmed
 from psdb_router.catalog.cluster_time import ClusterTimeFetcher
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.catalog.targeting import exact_key
+from psdb_router.config_servers import ConfigServers
 from psdb_router.cursors import CursorDirectory, CursorOwners
 from psdb_router.fast_path.selection import FastPathSelector
 from psdb_router.fast_path.transactions import TransactionFastPath
@@ -40,6 +42,7 @@ from psdb_router.transactions.sessions import RoutedTransactions
 from psdb_router.writes.document_moves import DocumentMover
 from psdb_router.writes.keyless_writes import KeylessWriter
 from psdb_router.writes.sharded_writes import ShardedWriter
+from psdb_server.auth.accounts import Name
 from psdb_server.diagnostics.findings import Finding
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.middleware import Admission, Middleware, MiddlewareStack
@@ -58,6 +61,8 @@ from psdb_world.ports import World
 if TYPE_CHECKING:
     from psdb_router.passthrough import Passthrough
     from psdb_router.pipelines.execution import RouterPorts
+
+_CATALOG_RETRY_SECONDS: Final = 0.5
 
 
 class Router(Node):
@@ -87,9 +92,10 @@ class Router(Node):
         self._value_clock = clock or ValueClock(world.clock, self.clock)
         self.clock = clock = clock or self.clock
         self._foreign_writes: dict[bytes, int] = {}
-        self.routing = routing = self.routing_table(config, connect, self._foreign_database, clock)
+        catalog = ConfigServers(world, config)
+        self.routing = routing = self.routing_table(catalog, connect, self._foreign_database, clock)
         self.accounts: RoutedAccounts = RoutedAccounts(
-            config, world.clock, self.parameters, self.proofs
+            catalog, world.clock, self.parameters, self.proofs
         )
         self.owners = CursorOwners(world.clock)
         self.forwarder = Forwarder(routing, self.owners)
@@ -101,7 +107,7 @@ class Router(Node):
             KeylessWriter(routing, world.random, self._value_clock),
             DocumentMover(routing, clock, world.random, self.transactions),
         )
-        self.sampler = QuerySampler(world, config)
+        self.sampler = QuerySampler(world, catalog)
         self.heartbeat = Heartbeat(
             world, routing, self.sampler, lambda: self.host, self.parameters.version
         )
@@ -149,6 +155,25 @@ class Router(Node):
         self.services.supervise("RouterHeartbeat", self.heartbeat.run)
         if self.proofs.needs_stored_key:
             self.services.keep(self.accounts.load_time_key())
+        if self.enforces_auth:
+            renew = partial(self.accounts.keep_current, self._logged_in, self.services)
+            self.services.supervise("UserCacheRenewer", renew)
+
+    def _logged_in(self) -> list[Name]:
+        connections = [] if self.server is None else self.server.connections
+        return [one.account.name for one in connections if one.account is not None]
+
+    async def wait_for_catalog(self) -> None:
+        """Return once a config server has answered, even a secondary or one without shards."""
+        log, reported = self.log.bind(component="SHARDING"), None
+        while True:
+            try:
+                return await self.routing.refresh_shards()
+            except MongoError as error:
+                if str(error) != reported:
+                    reported = str(error)
+                    log.warning(7100091, "Cannot reach a config server", error=reported)
+            await asyncio.sleep(_CATALOG_RETRY_SECONDS)
 
     async def stop(self) -> None:
         await super().stop()
@@ -206,14 +231,15 @@ class Router(Node):
 
     async def parameter(self, name: str) -> Any:
         """Return a parameter; the config server holds the feature compatibility version."""
-        if name == "featureCompatibilityVersion" and not self.routing.config.lacks_primary():
-            return (await self.routing.config.command("admin", {"getParameter": 1, name: 1}))[name]
+        config = self.routing.config
+        if name == "featureCompatibilityVersion" and not config.channel.lacks_primary():
+            return (await config.from_any_member("admin", {"getParameter": 1, name: 1})).reply[name]
         return await super().parameter(name)
 
     async def run_ddl(self, command: Document) -> Document:
         """Run a catalog change on the config server, so that `operationTime` follows its events."""
         note_confirmed()
-        return await self.routing.config.command("admin", command)
+        return await self.routing.config.from_primary("admin", command)
 
     def _tick(self) -> Timestamp:
         return self._value_clock.tick()
@@ -236,6 +262,10 @@ class Router(Node):
 
     def session_of(self, cursor_id: int) -> SessionId | None:
         return self.owners.session_of(cursor_id) or super().session_of(cursor_id)
+
+    def is_change_stream(self, cursor_id: int) -> bool:
+        merged = self.cursors.open.get(cursor_id)
+        return self.owners.is_change_stream(cursor_id) or (merged is not None and merged.await_data)
 
     async def close_cursor(self, cursor_id: int, body: Document) -> None:
         await self._all_cursors.close(cursor_id, body["$db"], body["collection"])
@@ -263,7 +293,7 @@ class Router(Node):
     @property
     def config_host(self) -> str:
         """The current connection string of the config servers."""
-        channel = self.routing.config
+        channel = self.routing.config.channel
         if isinstance(channel, ReplicaSetShard):
             # Without a primary, the monitored members are more recent than those of `--configdb`.
             return channel.follow() or f"{channel.view.name}/{','.join(channel.view.addresses)}"

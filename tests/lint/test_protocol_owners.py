@@ -33,12 +33,32 @@ def test_only_the_senders_of_checked_requests_confirm_an_attempt():
     }
 
 
+def test_the_catalog_is_reached_only_through_its_owner():
+    assert not users(ROUTER, r"config\.channel\.(command|forward)\(")
+    assert users(ROUTER, r"config\.channel\b(?!\.lacks_primary)") == {
+        "catalog/reachability",  # these three monitor it
+        "commands/admin/health",
+        "server",
+        "catalog/routing_table",  # the others treat it as one more shard
+        "commands/admin/backup",
+        "commands/admin/maintenance",
+        "commands/admin/sharding",
+        "commands/routed/catalog",
+        "commands/transactions",
+    }
+
+
+def test_no_request_depends_on_the_first_owner():
+    # There, the collection has a single owner.
+    assert users(ROUTER, r"owners\[(0|:1)\]") == {"commands/routed/writes"}
+
+
 def test_commands_outside_the_retry_loop_do_not_decide_by_the_cache():
     readers = {
         node.name
         for path in (ROUTER / "commands/admin").glob("*.py")
         for node in ast.parse(path.read_text("utf-8")).body
-        if re.search(r"routing\.(find|known|primary|primary_target)\(", ast.unparse(node))
+        if re.search(r"routing\.(find|known|primary_target)\(", ast.unparse(node))
     }
     assert readers == {"shard_version", "_database_version"}  # they report the cache itself
 

@@ -148,6 +148,10 @@ class Accounts(Protocol):
         """Return a user's current account, or None if the user does not exist."""
         ...
 
+    async def cached_account(self, name: Name) -> Account | None:
+        """Like `account`, but the result may come from a cache while it `is_current`."""
+        ...
+
     def is_current(self, account: Account) -> bool:
         """Return whether a cached account is still valid."""
         ...

@@ -18,6 +18,7 @@ from psdb_server.auth.localhost_exception import LocalhostException
 from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER, allows
 from psdb_server.auth.rules import INTERNAL, PUBLIC, Check, not_authorized
 from psdb_server.dispatch.command import Command, RawReply, Request
+from psdb_server.dispatch.error_labels import with_stream_label
 from psdb_server.dispatch.replies import cursor_id_of
 from psdb_server.parameters import Parameters
 from psdb_wire.states import PeerKind
@@ -93,16 +94,28 @@ async def current_account(accounts: Accounts, connection: Connection) -> Account
     """Return the connection's user with current roles. A dropped user is logged out."""
     account: Account | None = connection.account
     if account is not None and not accounts.is_current(account):
-        found = await accounts.account(account.name)
+        found = await accounts.cached_account(account.name)
         # A user who was created under the same name is a different user.
         account = found if found is not None and found.user_id == account.user_id else None
         connection.set_account(account)
     return account
 
 
+async def _account_for(request: Request) -> Account | None:
+    """Return `current_account`. If that fails in an outage, drivers resume a change stream."""
+    node = request.node
+    is_stream = request.command.name == "getMore" and node.is_change_stream(request.target)
+    try:
+        return await current_account(node.accounts, request.connection)
+    except MongoError as error:
+        if is_stream:
+            raise with_stream_label(error).copy() from error
+        raise
+
+
 async def _authorize_after_lookup(request: Request) -> None:
     node, connection = request.node, request.connection
-    account = await current_account(node.accounts, connection)
+    account = await _account_for(request)
     localhost = node.localhost_exception
     if account is None and localhost.may_cover(connection):
         localhost.has_users = not await node.accounts.is_empty() or localhost.has_users
@@ -163,11 +176,14 @@ async def _authorize_batch(request: Request, run: _Run) -> Any:
     held = node.held_grants.of_cursor(request.target) if account is not None else None
     reply = await run(request)
     if held is not None and not node.accounts.is_current(account):
-        account = await current_account(node.accounts, request.connection)
-        if account is None or not held.still_allowed(account):
-            # Resuming the cursor later would skip the batch.
+        try:
+            account = await _account_for(request)
+            if account is None or not held.still_allowed(account):
+                raise not_authorized(request)
+        except MongoError:
+            # Continuing the cursor later would skip the batch.
             await node.close_cursor(request.target, request.body)
-            raise not_authorized(request)
+            raise
     return reply
 
 

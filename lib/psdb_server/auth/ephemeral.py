@@ -44,6 +44,10 @@ class WithEphemeralUser:
     async def account(self, name: Name) -> Account | None:
         return self._account if name == self._account.name else await self._stored.account(name)
 
+    async def cached_account(self, name: Name) -> Account | None:
+        is_own = name == self._account.name
+        return self._account if is_own else await self._stored.cached_account(name)
+
     def is_current(self, account: Account) -> bool:
         return account is self._account or self._stored.is_current(account)
 

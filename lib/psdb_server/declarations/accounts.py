@@ -7,7 +7,7 @@ from typing import Final
 
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.rules import derived, on_cluster, on_database
-from psdb_server.declarations.model import control
+from psdb_server.declarations.model import Resend, control
 
 _change: Final = partial(control, target="text", writes=True, write_concern=True)
 
@@ -115,6 +115,8 @@ COMMANDS: Final = (
         ),
         rule=derived("user_rules", "require_roles_info"),
         read_concern=True,
+        read_preference=True,
+        resend=Resend.ALWAYS,
     ),
     _change(
         "updateRole",
@@ -151,5 +153,7 @@ COMMANDS: Final = (
         ),
         rule=derived("user_rules", "require_users_info"),
         read_concern=True,
+        read_preference=True,
+        resend=Resend.ALWAYS,
     ),
 )

@@ -7,7 +7,7 @@ from typing import Final
 from psdb_base.mongodb_versions import Version
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.rules import derived, on_cluster, on_collection
-from psdb_server.declarations.model import Direct, FirstError, control
+from psdb_server.declarations.model import Direct, FirstError, Resend, control
 
 COMMANDS: Final = (
     control(
@@ -15,6 +15,8 @@ COMMANDS: Final = (
         "Return cluster parameters.",
         (Field("omitInFTDC", "bool"),),
         rule=on_cluster("getClusterParameter"),
+        read_preference=True,
+        resend=Resend.ALWAYS,
         admin_only=True,
         strict=False,
     ),
@@ -23,12 +25,16 @@ COMMANDS: Final = (
         "Return the default read and write concerns.",
         (Field("inMemory", "bool"),),
         rule=on_cluster("getDefaultRWConcern"),
+        read_preference=True,
+        resend=Resend.ALWAYS,
         admin_only=True,
     ),
     control(
         "getParameter",
         "Return server parameters.",
         rule=on_cluster("getParameter"),
+        read_preference=True,
+        resend=Resend.ALWAYS,
         admin_only=True,
         strict=False,
         urgent=True,

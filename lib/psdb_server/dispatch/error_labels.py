@@ -30,6 +30,8 @@ RETRYABLE_CODES: Final = frozenset(
     }
 )
 """Errors after which the outcome of a write is unknown and a retry is safe and may succeed."""
+OUTAGE_CODES: Final = RETRYABLE_CODES | {int(Code.FAILED_TO_SATISFY_READ_PREFERENCE)}
+"""Errors which mean that the server could not be reached, or has lost its role."""
 STATE_CHANGE_CODES: Final = frozenset(
     {
         int(Code.INTERRUPTED_AT_SHUTDOWN),
@@ -89,8 +91,7 @@ _LOST_CHANGE_STREAM: Final = "NonResumableChangeStreamError"
 _LOST_CODES: Final = frozenset(
     {int(Code.CHANGE_STREAM_FATAL_ERROR), int(Code.CHANGE_STREAM_HISTORY_LOST)}
 )
-_RESUMABLE_CODES: Final = RETRYABLE_CODES | {
-    int(Code.FAILED_TO_SATISFY_READ_PREFERENCE),
+_RESUMABLE_CODES: Final = OUTAGE_CODES | {
     int(Code.QUERY_PLAN_KILLED),
     int(Code.READ_CONCERN_MAJORITY_NOT_AVAILABLE_YET),
     int(Code.RETRY_CHANGE_STREAM),

@@ -50,7 +50,7 @@ from psdb_wire.handshake import Exchange, Handshake, member_handshake
 from psdb_wire.identity import Expected, Identity, WrongServerError
 from psdb_wire.pool import ConnectionPool
 from psdb_world.background import BackgroundTasks
-from psdb_world.futures import retrieve_error, shield
+from psdb_world.futures import first_done, shield
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
@@ -227,6 +227,10 @@ class ReplicaSetShard:
         """Return whether the set is being monitored and has no known primary."""
         return bool(self._members) and self.view.primary is None
 
+    def outage_seconds(self) -> float:
+        """Return for how long `lacks_primary` has held."""
+        return self._world.clock.monotonic() - self._outage_start if self.lacks_primary() else 0.0
+
     def is_slow(self) -> bool:
         """Return whether a member is silent, and still within the time in which it may answer."""
         return any(map(self._may_answer, self._members.values()))
@@ -332,7 +336,7 @@ class ReplicaSetShard:
         """Return whether no election can be expected to end the wait for a primary."""
         if self.view.primary is not None or self.is_slow():
             return False
-        outage = self._world.clock.monotonic() - self._outage_start
+        outage = self.outage_seconds()
         return outage >= self._selection_seconds or 2 * len(self.failures()) > len(self._members)
 
     # -- cursor affinity ----------------------------------------------------------------------
@@ -509,17 +513,8 @@ async def _unless_woken(wake: asyncio.Event, request: Awaitable[Document]) -> Do
     """Return the result of `request`, or None as soon as `wake` is set."""
     task = asyncio.ensure_future(request)
     waker = asyncio.ensure_future(wake.wait())
-    done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-    def finish(finished: asyncio.Future[Any]) -> None:
-        retrieve_error(finished)  # the monitor may stop before it reads the result
-        if not done.done():
-            done.set_result(None)
-
-    task.add_done_callback(finish)
-    waker.add_done_callback(finish)
     try:
-        await done
+        await first_done(task, waker)
     finally:
         wake.clear()
         waker.cancel()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, TypeAlias
 
 from bson.objectid import ObjectId
 
@@ -35,6 +35,9 @@ PROBE_AFTER_SECONDS: Final = 2.0
 """A request that has waited this long triggers a liveness probe."""
 CONFIG_IN_PROCESS: Final = "config/in-process:0"
 """The `host` of a config server in the router's own process."""
+
+RunCommand: TypeAlias = Callable[[str, Document], Awaitable[Document]]
+"""Runs a command on a database of some server, like `Shard.command`."""
 
 
 class Shard(Protocol):
@@ -78,10 +81,6 @@ class Shard(Protocol):
         """Return whether the server is known to have no primary at present."""
         ...
 
-    def is_slow(self) -> bool:
-        """Return whether a member has stopped answering, and is still being waited for."""
-        ...
-
     async def close(self) -> None: ...
 
 
@@ -105,9 +104,6 @@ class StandaloneServer:
 
     def introduce(self, cluster_id: ObjectId | None, shard: str) -> None:
         """Do nothing, which suits another engine."""
-
-    def is_slow(self) -> bool:
-        return False
 
     def statistics(self) -> Document:
         return {}

@@ -6,7 +6,7 @@ Lookups use binary search. A map is immutable; an incremental refresh produces a
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import cached_property
 from itertools import repeat
 from typing import Any
@@ -35,6 +35,7 @@ class ChunkMap:
 
     Attributes:
         statements: The router's statement cache for the collection, which ends with this version.
+        is_down: Finds whether a shard is known to be down. The routing table sets it.
     """
 
     def __init__(
@@ -51,6 +52,7 @@ class ChunkMap:
         self.pattern = KeyPattern(row["key"])
         self.collation: Document | None = row.get("defaultCollation")
         self.statements = PreparedParts()
+        self.is_down: Callable[[str], bool] = lambda _shard: False
         self.lows = lows
         self.shards = [chunk["shard"] for chunk in self.chunks]
         self.owners = sorted(totals)
@@ -62,6 +64,10 @@ class ChunkMap:
             )
             for shard, (_, version) in totals.items()
         }
+
+    def any_owner(self) -> str:
+        """Return a shard for a request that needs the collection, but none of its documents."""
+        return min(self.owners, key=self.is_down)
 
     def routed(self, shard: str, ranges: list[Any] | None = None) -> RoutingMetadata:
         """Return the shard version to attach to a request, optionally limited to `ranges`."""

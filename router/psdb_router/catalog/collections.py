@@ -2,24 +2,33 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from bson.binary import Binary
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_router.any_shard import first_answer, is_down
 from psdb_router.catalog.attempts import note_confirmed
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable
+from psdb_server.peers.selection import parse_preference
 from psdb_server.peers.shards import Shard
 from psdb_world.ports import Random
 
 
-async def list_indexes(channel: Shard, db: str, name: str) -> list[Document]:
+async def list_indexes(
+    channel: Shard, db: str, name: str, *, needs_primary: bool = True
+) -> list[Document]:
     """Return a collection's index specifications on one shard; none if it does not exist.
 
     The first batch is enough, because the number of indexes is limited.
     """
+    command: Document = {"listIndexes": name}
+    if not needs_primary:
+        command["$readPreference"] = {"mode": "primaryPreferred"}
     try:
-        reply = await channel.command(db, {"listIndexes": name})
+        reply = await channel.command(db, command)
     except MongoError as error:
         if error.code in (Code.NAMESPACE_NOT_FOUND, Code.COMMAND_NOT_SUPPORTED_ON_VIEW):
             return []
@@ -37,8 +46,9 @@ async def describe_parts(routing: RoutingTable, ns: str, shards: list[str]) -> d
 class IndexCache:
     """The indexes of the collections that one pipeline uses; each is fetched once."""
 
-    def __init__(self, routing: RoutingTable) -> None:
+    def __init__(self, routing: RoutingTable, read_preference: Document | None) -> None:
         self._routing = routing
+        self._needs_primary = parse_preference(read_preference).mode == "primary"
         self._indexes: dict[str, list[Document]] = {}
 
     async def of(self, db: str, name: str) -> list[Document]:
@@ -47,10 +57,12 @@ class IndexCache:
         if ns not in self._indexes:
             placement = await self._routing.find(db, name)
             if isinstance(placement, ChunkMap):  # all its shards have the same indexes
-                channel = await self._routing.shard(placement.owners[0])
+                shards = [await self._routing.shard(owner) for owner in placement.owners]
             else:
-                channel = placement.channel
-            self._indexes[ns] = await list_indexes(channel, db, name)
+                shards = [placement.channel]
+            read = partial(list_indexes, db=db, name=name, needs_primary=self._needs_primary)
+            found = await first_answer(shards, read)
+            self._indexes[ns] = await read(min(shards, key=is_down)) if found is None else found
         return self._indexes[ns]
 
 
@@ -59,7 +71,7 @@ async def rename_tracked(routing: RoutingTable, random: Random, ns: str, fields:
     command = {"_configsvrRenameCollection": ns, **fields, "id": Binary(random.uuid(), 4)}
     note_confirmed()
     try:
-        await routing.config.command("admin", command)
+        await routing.config.from_primary("admin", command)
     finally:
         routing.forget_dropped(ns)
         routing.forget_dropped(fields["to"])

@@ -6,24 +6,24 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_router.catalog.routing_table import RoutingTable
-from psdb_server.peers.shards import Shard
+from psdb_server.peers.shards import RunCommand
 
 _CHUNK_MEGABYTES: Final = 128
 
 
-async def _rows(server: Shard, db: str, command: Document) -> list[Document]:
-    cursor = (await server.command(db, command))["cursor"]
+async def _rows(run: RunCommand, db: str, command: Document) -> list[Document]:
+    cursor = (await run(db, command))["cursor"]
     rows: list[Document] = cursor["firstBatch"]
     while cursor["id"]:
         get_more = {"getMore": cursor["id"], "collection": cursor["ns"].partition(".")[2]}
-        cursor = (await server.command(db, get_more))["cursor"]
+        cursor = (await run(db, get_more))["cursor"]
         rows += cursor["nextBatch"]
     return rows
 
 
 async def cluster_catalog(routing: RoutingTable, db: str, spec: Document) -> list[Document]:
     """Return a row for each collection of a database, or of the cluster if `db` is `admin`."""
-    config = routing.config
+    config = routing.config.from_primary
     tracked = {row["_id"]: row for row in await _rows(config, "config", {"find": "collections"})}
     primaries = {"admin": "config", "config": "config"} | {
         row["_id"]: row["primary"] for row in await _rows(config, "config", {"find": "databases"})
@@ -31,14 +31,16 @@ async def cluster_catalog(routing: RoutingTable, db: str, spec: Document) -> lis
     rows = []
     for name in sorted(primaries.keys() if db == "admin" else primaries.keys() & {db}):
         primary = (await routing.primary_target(name, create=False)).channel
-        for row in await _rows(primary, name, {"listCollections": 1}):
+        for row in await _rows(primary.command, name, {"listCollections": 1}):
             ns = f"{name}.{row.pop('name')}"
             placement = await _placement(config, tracked.get(ns), primaries[name], spec)
             rows.append({"ns": ns, "db": name, **row, **placement})
     return rows
 
 
-async def _placement(config: Shard, row: Document | None, primary: str, spec: Document) -> Document:
+async def _placement(
+    config: RunCommand, row: Document | None, primary: str, spec: Document
+) -> Document:
     """Return the sharding fields of a collection's row that the stage's options request."""
     fields: Document = {"sharded": False}
     if row is not None and not row.get("unsplittable"):
@@ -51,11 +53,11 @@ async def _placement(config: Shard, row: Document | None, primary: str, spec: Do
         fields["shards"] = [primary]
         if row is not None:
             owners = {"distinct": "chunks", "key": "shard", "query": {"uuid": row["uuid"]}}
-            fields["shards"] = (await config.command("config", owners))["values"]
+            fields["shards"] = (await config("config", owners))["values"]
     return fields
 
 
-async def _balancing(config: Shard, row: Document) -> Document:
+async def _balancing(config: RunCommand, row: Document) -> Document:
     reasons = {
         "enableBalancing": not row.get("noBalance"),
         "allowMigrations": row.get("permitMigrations", True),

@@ -23,7 +23,7 @@ def no_primary(routing: RoutingTable, channel: Shard) -> Finding:
     name = routing.name_of(channel)
     cause = "the router reaches no primary of it"
     remedy = "Start its members, or correct the problems that they report. If all have moved, "
-    if channel is routing.config:
+    if channel is routing.config.channel:
         remedy += "restart the router with their new addresses in --configdb"
     else:
         remedy += "register their new addresses with sh.addShard"

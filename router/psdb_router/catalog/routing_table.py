@@ -11,15 +11,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Any, Final, TypeGuard
+from typing import Any, Final, TypeGuard, TypeVar
 
 from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError, is_interruption
+from psdb_base.identifiers.namespaces import check_database_name
 from psdb_base.sharding.shard_versions import CONFIG_SHARD, UNSHARDED, RoutingMetadata
+from psdb_router import any_shard
 from psdb_router.catalog.attempts import note_use
 from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.config_servers import ConfigServers, operation_time
 from psdb_server.auth.client_login import unconfirmed
 from psdb_server.dispatch.error_labels import STALE_CODES
 from psdb_server.peers.shards import Shard
@@ -34,15 +37,6 @@ REROUTE_CODES: Final = STALE_CODES | {int(Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPO
 _KNOWN_MAX: Final = 100_000
 _LAST_MAPS_MAX: Final = 1000
 """Chunk maps are large, so few are kept. Without a previous map, a refresh loads all chunks."""
-_NO_PRIMARY_TIMEOUT_MS: Final = 1000
-_PRIMARY_TIMEOUT_MS: Final = 5000
-_NO_PRIMARY_CODES: Final = frozenset(
-    {int(Code.FAILED_TO_SATISFY_READ_PREFERENCE), int(Code.MAX_TIME_MS_EXPIRED)}
-)
-_ANY_MEMBER: Final[Document] = {
-    "$readPreference": {"mode": "primaryPreferred"},
-    "maxTimeMS": _NO_PRIMARY_TIMEOUT_MS,
-}
 
 
 class Target:
@@ -76,9 +70,23 @@ class Target:
         self.exists = exists
 
 
+P = TypeVar("P", bound=Target | ChunkMap)
+
+
 def on_primary_shard(placement: Target | ChunkMap) -> TypeGuard[Target]:
     """Return whether a collection is untracked and so lives on its database's primary shard."""
     return isinstance(placement, Target) and placement.moved is None
+
+
+def _lacks_database(reply: Document) -> bool:
+    return reply["database"] is None
+
+
+def _used(db: str, name: str, placement: P) -> P:
+    """Note a loaded placement like a cached one, because a shared read may predate the request."""
+    if isinstance(placement, ChunkMap) or placement.exists:
+        note_use(db, name, placement)
+    return placement
 
 
 def _version_of(placement: Target | ChunkMap) -> object:
@@ -91,7 +99,7 @@ class RoutingTable:
     """Caches the shards of the cluster and the placement of databases and collections.
 
     Args:
-        config: The channel to the config server.
+        config: The client of the config servers.
         connect: Opens a channel to a shard, given its `host` string.
         foreign: Creates the channel to a database on another engine, given its document in
             `config.databases`, the engine's description and the channel to the engine.
@@ -114,12 +122,12 @@ class RoutingTable:
 
     def __init__(
         self,
-        config: Shard,
+        config: ConfigServers,
         connect: Callable[[str], Shard],
         foreign: Callable[[Document, Document, Shard], Shard],
         clock: HybridClock,
     ) -> None:
-        config.gossip(clock)
+        config.channel.gossip(clock)
         self._foreign = foreign
         self.engines: dict[str, tuple[Document, Shard]] = {}
         self._unconfirmed: dict[str, Document] = {}
@@ -129,8 +137,9 @@ class RoutingTable:
         self.latest_moves: dict[str, str] = {}
         self.config = config
         self._channels = Connectors(connect, clock)
-        self._config_target = Target("config", config, None)
+        self._config_target = Target("config", config.channel, None)
         self._shards: dict[str, tuple[str, Shard]] = {}
+        self._shards_reply: Document = {}
         self._departed: set[Shard] = set()
         self._databases: dict[str, Target] = {}
         self._known: dict[str, Target | ChunkMap] = {}
@@ -163,7 +172,7 @@ class RoutingTable:
 
     async def has_departed(self, channel: Shard) -> bool:
         """Return whether an unreachable shard has been removed, or has moved to other addresses."""
-        if channel is not self.config and channel not in self._departed:
+        if channel is not self.config.channel and channel not in self._departed:
             with contextlib.suppress(MongoError):
                 await self.shards()
         return channel in self._departed
@@ -211,31 +220,21 @@ class RoutingTable:
     async def _fetch_shards(self, *, needs_primary: bool) -> Document:
         command: Document = {"_configsvrGetShards": 1}
         if needs_primary:
-            return await self.config.command("admin", command)
-        # The primary may have failed without the monitor having noticed, so always set a limit.
-        limit = _NO_PRIMARY_TIMEOUT_MS if self.config.lacks_primary() else _PRIMARY_TIMEOUT_MS
-        options: Document = {"maxTimeMS": limit}
-        while True:
-            try:
-                return await self.config.command("admin", command | options)
-            except MongoError as error:
-                is_last = options is _ANY_MEMBER and not self.config.is_slow()
-                if error.code not in _NO_PRIMARY_CODES:
-                    raise
-                if is_last:
-                    raise MongoError(
-                        Code.FAILED_TO_SATISFY_READ_PREFERENCE,
-                        'Could not find host matching read preference { mode: "primaryPreferred" } '
-                        "for the config servers",
-                    ) from error
-            options = _ANY_MEMBER
+            self._shards_reply = await self.config.from_primary("admin", command)
+        else:
+            answer = await self.config.from_any_member("admin", command)
+            held = self._shards_reply
+            # The primary's reply may precede its commit, so `ConfigServers` does not count it.
+            if answer.is_from_primary or not held or answer.time >= operation_time(held):
+                self._shards_reply = answer.reply
+        return self._shards_reply
 
     async def shards(self) -> list[tuple[str, Shard]]:
         """Return the name and channel of each PSDB shard, sorted by name.
 
         While the config servers have no primary, the cached list is returned.
         """
-        if not self._shards or not self.config.lacks_primary():
+        if not self._shards or not self.config.channel.lacks_primary():
             await self.refresh_shards()
         return [(name, self._shards[name][1]) for name in sorted(self._shards)]
 
@@ -246,7 +245,7 @@ class RoutingTable:
 
     def name_of(self, channel: Shard) -> str:
         """Return the name of a channel's shard, or "" if the shard has been removed."""
-        if channel is self.config:
+        if channel is self.config.channel:
             return CONFIG_SHARD
         return next((name for name, row in self._shards.items() if row[1] is channel), "")
 
@@ -259,7 +258,7 @@ class RoutingTable:
         return self._channels.cluster_id
 
     def channels(self) -> list[Shard]:
-        return [self.config, *(self._shards[name][1] for name in sorted(self._shards))]
+        return [self.config.channel, *(self._shards[name][1] for name in sorted(self._shards))]
 
     async def broadcast(self, db: str, command: Document) -> list[tuple[str, Document]]:
         """Run a command on every shard; return the replies by name, or raise the first error."""
@@ -287,6 +286,22 @@ class RoutingTable:
             raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {name} not found")
         return self._shards[name][1]
 
+    def is_down(self, name: str) -> bool:
+        return name in self._shards and any_shard.is_down(self._shards[name][1])
+
+    async def reachable(self, names: list[str]) -> str:
+        """Return the first of some equivalent shards that has a primary, or else the best guess."""
+        by_channel = {await self.shard(name): name for name in names}
+
+        async def confirm(channel: Shard) -> Shard:
+            channel.follow()
+            if channel.lacks_primary():
+                await channel.command("admin", {"ping": 1})
+            return channel
+
+        found = await any_shard.first_answer(list(by_channel), confirm)
+        return by_channel[found or min(by_channel, key=any_shard.is_down)]
+
     def host_of(self, shard: str) -> str:
         """Return a shard's current connection string."""
         if shard not in self._shards:
@@ -307,7 +322,7 @@ class RoutingTable:
     async def find(self, db: str, name: str, *, create: bool = False) -> Target | ChunkMap:
         """Return a collection's placement, or the database's primary shard if `name` is empty.
 
-        A missing database is created if `create` is set. Otherwise an arbitrary shard is returned,
+        A missing database is created if `create` is set. Otherwise any reachable shard is returned,
         because every shard answers as for an empty database.
         """
         known = self.known(db, name)
@@ -315,40 +330,36 @@ class RoutingTable:
             return known
         if not name:
             return await self.primary_target(db, create=create)
-        return await self._load(db, name, create=create)
+        return _used(db, name, await self._load(db, name, create=create))
 
     async def has_changed(self, db: str, name: str, placement: Target | ChunkMap) -> bool:
         """Reload a placement and compare it. Without the config servers, the cached one stands."""
         try:
-            return _version_of(await self._load(db, name, create=False)) != _version_of(placement)
+            latest = await self._load(db, name, create=False, is_verified=False)
         except MongoError as error:
             if is_interruption(error):
                 raise
             return False
+        return _version_of(latest) != _version_of(placement)
 
-    async def _load(self, db: str, name: str, *, create: bool) -> Target | ChunkMap:
+    async def _load(
+        self, db: str, name: str, *, create: bool, is_verified: bool = True
+    ) -> Target | ChunkMap:
+        """Read and cache a placement. `is_verified` means that a shard will check its version."""
         ns = f"{db}.{name}"
-        command: Document = {"_configsvrGetRouting": 1, "ns": ns}
         old = self._last_maps.get(ns)
-        if old is not None:
-            command |= {"timestamp": old.row["timestamp"], "since": old.version}
-        reply = await self._fetch_routing(command)
+        reply = await self._fetch_routing(db, name, old, is_verified=is_verified)
         self._note_database(db, reply["database"])
         row = reply["collection"]
         if len(self._known) > _KNOWN_MAX:
             self._known.clear()
         if row is None:
             self._last_maps.pop(ns, None)
-            if reply["database"] is not None:
-                await self._cache_primary(reply["database"])
-            target = await self.primary_target(db, create=create)
+            target = await self._primary_of(db, reply["database"], create=create)
             if target.exists and name:
                 self._known[ns] = target
             return target
-        if reply["full"] or old is None:
-            found = ChunkMap(row, reply["chunks"])
-        else:
-            found = old.updated(row, reply["chunks"])
+        found = self._chunk_map(ns, old, reply)
         for shard in found.owners:
             await self.shard(shard)
         if row.get("unsplittable"):
@@ -356,31 +367,46 @@ class RoutingTable:
             target = Target(shard, await self.shard(shard), found.routed(shard), moved=found)
             self._known[ns] = target
             return target
-        if len(self._last_maps) > _LAST_MAPS_MAX:
-            self._last_maps.clear()
-        self._last_maps[ns] = self._known[ns] = found
+        self._known[ns] = found
+        return found
+
+    def _chunk_map(self, ns: str, old: ChunkMap | None, reply: Document) -> ChunkMap:
+        """Return the map of a reply. Of the callers that share a reply, the first builds it."""
+        row, found = reply["collection"], self._last_maps.get(ns)
+        if found is None or found.row is not row:
+            if reply["full"] or old is None:
+                found = ChunkMap(row, reply["chunks"])
+            else:
+                found = old.updated(row, reply["chunks"])
+            found.is_down = self.is_down
+            if len(self._last_maps) > _LAST_MAPS_MAX:
+                self._last_maps.clear()
+            if not row.get("unsplittable"):
+                self._last_maps[ns] = found
         return found
 
     async def find_latest(self, db: str, name: str, *, create: bool = False) -> Target | ChunkMap:
         """Reload a placement, for a decision that no shard's version check would correct."""
-        self.forget_collection(f"{db}.{name}")
-        return await self.find(db, name, create=create)
+        if db in CONFIG_DATABASES or not name:
+            return await self.find(db, name, create=create)
+        return await self._load(db, name, create=create, is_verified=False)
 
-    async def _fetch_routing(self, command: Document) -> Document:
-        """Fetch a collection's placement from the config server.
-
-        While there is no primary, a secondary's answer is accepted if it finds the database,
-        because the shards verify the versions. Only a primary can establish that a database does
-        not exist.
-        """
-        if self.config.lacks_primary():
-            old = {"_configsvrReadRouting": 1, **command, **_ANY_MEMBER}
-            del old["_configsvrGetRouting"]
-            with contextlib.suppress(MongoError):
-                reply = await self.config.command("admin", old)
-                if reply["database"] is not None:
-                    return reply
-        return await self.config.command("admin", command)
+    async def _fetch_routing(
+        self, db: str, name: str, old: ChunkMap | None, *, is_verified: bool
+    ) -> Document:
+        """Fetch the catalog documents of a namespace, with the chunks that are newer than `old`."""
+        check_database_name(db)
+        fields: Document = {"ns": f"{db}.{name}"}
+        if old is not None:
+            fields |= {"timestamp": old.row["timestamp"], "since": old.version}
+        answer = await self.config.from_any_member(
+            "admin",
+            {"_configsvrGetRouting": 1, **fields},  # it waits until its answer is committed
+            on_secondary={"_configsvrReadRouting": 1, **fields},
+            is_absent=_lacks_database,
+            is_verified=is_verified,
+        )
+        return answer.reply
 
     def _note_database(self, db: str, row: Document | None) -> None:
         known = self._databases.get(db)
@@ -398,10 +424,14 @@ class RoutingTable:
         if known is not None:
             note_use(db, "", known)
             return known
-        reply = await self.config.command(
-            "admin", {"_configsvrGetDatabase": 1, "database": db, "create": create}
-        )
-        row: Document | None = reply["database"]
+        reply = await self._fetch_routing(db, "", None, is_verified=True)
+        return _used(db, "", await self._primary_of(db, reply["database"], create=create))
+
+    async def _primary_of(self, db: str, row: Document | None, *, create: bool) -> Target:
+        """Return the primary shard of a database, given its document in `config.databases`."""
+        if row is None and create:
+            command = {"_configsvrGetDatabase": 1, "database": db, "create": True}
+            row = (await self.config.from_primary("admin", command))["database"]
         if row is None:
             name, channel = await self._any_shard()
             return Target(name, channel, None, exists=False)
@@ -423,17 +453,12 @@ class RoutingTable:
         self._databases[row["_id"]] = target
         return target
 
-    async def primary(self, db: str) -> str | None:
-        """Return the name of a database's primary shard, or None if it does not exist."""
-        target = await self.primary_target(db, create=False)
-        return target.shard if target.exists and target.routed is not None else None
-
     async def _any_shard(self) -> tuple[str, Shard]:
         if not self._shards:
             await self.refresh_shards()
         if not self._shards:
             raise MongoError(Code.SHARD_NOT_FOUND, "No shards found")
-        name = min(self._shards)
+        name = await self.reachable(sorted(self._shards))
         return name, self._shards[name][1]
 
     # -- invalidation --------------------------------------------------------------------------

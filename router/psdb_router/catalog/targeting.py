@@ -47,13 +47,13 @@ def shards_for(query: QueryContext, chunk_map: ChunkMap, spec: Any, body: Docume
     if len(chunk_map.owners) == 1:
         return chunk_map.owners
     if type(spec) is not dict:
-        return chunk_map.owners[:1]  # the shard reports the malformed filter
+        return [chunk_map.any_owner()]  # the shard reports the malformed filter
     collation = body.get("collation") or chunk_map.collation
     key = statement_key(chunk_map.pattern, spec, collation, body)
     if key is not None:
         return [chunk_map.shard_of(key)]
     ranges = prepared_ranges(query, chunk_map, spec, collation)
-    return chunk_map.shards_of(ranges) or chunk_map.owners[:1]
+    return chunk_map.shards_of(ranges) or [chunk_map.any_owner()]
 
 
 def statement_key(

@@ -134,7 +134,7 @@ async def _coordinate(
 ) -> Document:
     """Have a shard coordinate the commit; with no participants, it only reports the outcome."""
     routing = request.node.routing
-    channel = routing.config if shard == CONFIG_SHARD else await routing.shard(shard)
+    channel = routing.config.channel if shard == CONFIG_SHARD else await routing.shard(shard)
     passthrough = Passthrough.of(request)
     reply = await passthrough.run(
         channel,

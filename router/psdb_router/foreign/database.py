@@ -18,6 +18,7 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_router.config_servers import ConfigServers
 from psdb_router.foreign import translation
 from psdb_router.foreign.change_streams import truncate_batch
 from psdb_server.dispatch import replies
@@ -94,7 +95,7 @@ class ForeignDatabase(ForeignChannel):
         channel: Shard,
         *,
         world: World,
-        config: Shard,
+        config: ConfigServers,
         reply_times: Callable[[], bytes],
         last_writes: dict[bytes, int],
     ) -> None:
@@ -162,7 +163,9 @@ class ForeignDatabase(ForeignChannel):
         if "postBatchResumeToken" in cursor or cursor_id in self._ending_streams:
             self._ending_streams.add(cursor_id)
             query = {"find": "engineSwitches", "filter": {"_id": self.name}}
-            for record in (await self._config.command("config", query))["cursor"]["firstBatch"]:
+            for record in (await self._config.from_primary("config", query))["cursor"][
+                "firstBatch"
+            ]:
                 for end in record["engineEnds"]:
                     if end["version"] == self.version:
                         events = truncate_batch(reply_body, cursor_id, self.name, end["token"])
@@ -214,7 +217,7 @@ class ForeignDatabase(ForeignChannel):
         Raises StaleDbVersion (249) if the database has moved.
         """
         requested_at = self._now()
-        reply = await self._config.command(
+        reply = await self._config.from_primary(
             "admin", {"_configsvrLease": self.name, "version": self.version, "begun": begun}
         )
         if reply["seconds"]:

@@ -92,7 +92,7 @@ class RouterPorts:
         self.query = passthrough.query
         self.contexts = self.query.contexts
         self.memory_bytes = memory_bytes
-        self.indexes = IndexCache(routing)
+        self.indexes = IndexCache(routing, passthrough.body.get("$readPreference"))
         self.views: dict[tuple[str, str], Pipeline | None] = {}
         self.scripts: Scripts | None = None
         self._disk, self._spill_sizes = world.disk, world.spill_sizes
@@ -372,8 +372,9 @@ async def check_view_collations(ports: RouterPorts, pipeline: Pipeline) -> None:
     """Raise OptionNotSupportedOnView (167) for a joined view even if no document will reach it."""
     joins = (stage for stage in pipeline.stages if stage is not pipeline.writes)
     for db, name in dict.fromkeys(pair for stage in joins for pair in stage.foreign):
-        async for _batch in read_all(ports, db, name, {"$alwaysFalse": 1}):
-            pass
+        if not isinstance(await ports.routing.find(db, name), ChunkMap):
+            async for _batch in read_all(ports, db, name, {"$alwaysFalse": 1}):
+                pass
 
 
 async def _open_anywhere(
@@ -502,7 +503,7 @@ def target_shards(
         return [placement.shard]
     source = compiled.source_stage
     if source is not None:
-        return placement.owners if STAGES[source.name].on_every_shard else placement.owners[:1]
+        return placement.owners if STAGES[source.name].on_every_shard else [placement.any_owner()]
     leading = compiled.input_filter(dict(compiled.context.expressions.constants or ()))
     return shards_for(query, placement, {} if leading is None else leading.spec, body)
 

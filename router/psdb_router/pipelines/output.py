@@ -114,7 +114,7 @@ class PipelineOutput:
 
     async def _check_writable(self, primary: Target, db: str) -> None:
         if not primary.is_foreign:
-            await check_writable(primary.channel, self._passthrough.op.grants, [db])
+            await check_writable(primary.channel.command, self._passthrough.op.grants, [db])
 
     async def _replace(
         self, primary: Target, placement: Target, source: str, target: OutTarget, before: Document

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Final
 
 from psdb_base.errors import MongoError
+from psdb_router.any_shard import is_down
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_server.peers.shards import Shard
 from psdb_world.hybrid_clock import HybridClock
@@ -46,7 +47,7 @@ class ShardHistory:
         with suppress(MongoError, TimeoutError):
             async with asyncio.timeout(_WAIT_SECONDS_MAX):
                 shards = await self._routing.shards()
-                reads = (self._read(channel) for _name, channel in shards)
+                reads = (self._read(channel) for _name, channel in shards if not is_down(channel))
                 await asyncio.gather(*reads, return_exceptions=True)
         self._enabled_at = now
         return True

@@ -263,7 +263,7 @@ class WriteBatch:
             return [placement.shard_of(placement.insert_key(write.document))]
         spec = write.document.get("q", {})
         if type(spec) is not dict:
-            return placement.owners[:1]
+            return [placement.any_owner()]
         if write.multi and type(new := write.document.get("u")) is dict:
             if not next(iter(new), "").startswith("$"):
                 raise MongoError(Code.INVALID_OPTIONS, "a replacement cannot have multi: true")
@@ -284,7 +284,7 @@ class WriteBatch:
             return [placement.shard_of(key)]
         pace(30)
         ranges = targeting.prepared_ranges(query, placement, spec, collation)
-        shards = placement.shards_of(ranges) or placement.owners[:1]
+        shards = placement.shards_of(ranges) or [placement.any_owner()]
         if Former.SINGLE_SHARD_WRITES.applies(query.contexts.version) and not write.multi:
             context = query.compiling(collation)
             shards = shards_of_single_write(write.kind, write.document, placement, shards, context)

@@ -82,6 +82,8 @@ class AccountStore:
         roles = names_in(document)
         return Account(name, roles, effective_roles(roles, lookup), document.get("userId"), basis)
 
+    cached_account = account
+
     def is_current(self, account: Account) -> bool:
         """Return whether the user and role records behind an account are unchanged."""
         basis: list[tuple[str, bytes, Record | None]] = account.basis

@@ -40,7 +40,7 @@ class Meter:
         numbers: Iterator[int] = count(5000)
         self.router = LocalShard(cluster.router.handle, lambda: next(numbers))
         self.documents = self.bytes = 0
-        config: Any = cluster.router.routing.config
+        config: Any = cluster.router.routing.config.channel
         ask = config.command
 
         async def command(*args: Any, **kwargs: Any) -> Any:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -32,7 +33,7 @@ class Work:
 
 
 def table() -> RoutingTable:
-    routing: Any = RoutingTable(StandaloneServer(), None, None, None)  # type: ignore[arg-type]
+    routing: Any = RoutingTable(SimpleNamespace(channel=StandaloneServer()), None, None, None)  # type: ignore[arg-type]
     routing._known = {"db.c": "old", "db.d": "known"}
     return routing  # type: ignore[no-any-return]
 

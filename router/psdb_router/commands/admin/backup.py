@@ -38,7 +38,7 @@ async def run_on_member(request: Request[Router]) -> Reply:
     """Run a backup command on the config server or shard that `member` names."""
     name = request.args["member"]
     routing = request.node.routing
-    channel = routing.config if name == CONFIG_SHARD else await routing.shard(name)
+    channel = routing.config.channel if name == CONFIG_SHARD else await routing.shard(name)
     command = command_of(request)
     del command["member"]
     return without_times(await channel.command("admin", command))

@@ -47,8 +47,7 @@ async def list_databases(request: Request[Router], omitted: str = "") -> Reply:
     name_only = bool(request.args.get("nameOnly"))
     command: Document = {"listDatabases": 1, "nameOnly": name_only}
     by_shard = dict(await router.routing.broadcast("admin", command))
-    preferred: Document = {**command, "$readPreference": {"mode": "primaryPreferred"}}
-    by_shard["config"] = await router.routing.config.command("admin", preferred)
+    by_shard["config"] = (await router.routing.config.from_any_member("admin", command)).reply
     for shard in list(router.routing.engines):
         listed = await (await router.routing.shard(shard)).command("admin", command)
         databases = [
@@ -165,7 +164,7 @@ async def _sessions(router: Router, options: Document) -> list[Document]:
     command = _report({"$listLocalSessions": options})
     shards = await router.routing.shards()
     answers = [await router.housekeeping.send(shard, "admin", command) for _, shard in shards]
-    answers.append(await router.routing.config.command("admin", command))
+    answers.append(await router.routing.config.from_primary("admin", command))
     rows = [row for reply in answers if reply for row in reply["cursor"]["firstBatch"]]
     rows = sorted(rows + session_rows(router, options), key=itemgetter("lastUse"))
     return list({bson_codec.encode(row["_id"]): row for row in rows}.values())
@@ -174,10 +173,10 @@ async def _sessions(router: Router, options: Document) -> list[Document]:
 async def _coordinators(router: Router) -> list[Document]:
     """Return the running DDL coordinators, which live on the config server."""
     config = router.routing.config
-    if config.lacks_primary():
+    if config.channel.lacks_primary():
         return []
-    pipeline = [{"$currentOp": {}}, {"$match": {"currentPhase": {"$exists": True}}}]
-    reply = await config.command("admin", {"aggregate": 1, "pipeline": pipeline, "cursor": {}})
+    pipeline: list[Document] = [{"$currentOp": {}}, {"$match": {"currentPhase": {"$exists": True}}}]
+    reply = await config.from_primary("admin", _report(*pipeline))
     return [
         {"shard": "config", **{name: value for name, value in row.items() if name != "opid"}}
         for row in reply["cursor"]["firstBatch"]
@@ -241,7 +240,8 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
         rows = await cluster_catalog(router.routing, db, options)
     elif name == "$querySettings":
         command = {"aggregate": 1, "pipeline": [pipeline[0]], "cursor": {"batchSize": 10_000}}
-        rows = (await router.routing.config.command("admin", command))["cursor"]["firstBatch"]
+        answer = await router.routing.config.from_any_member("admin", command)
+        rows = answer.reply["cursor"]["firstBatch"]
     elif name == "$listSampledQueries":
         ns = options.get("namespace")
         rows = await router.sampler.saved({} if ns is None else {"ns": ns})

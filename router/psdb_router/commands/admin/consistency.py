@@ -21,7 +21,7 @@ async def check_metadata(request: Request[Router]) -> Reply:
     """`checkMetadataConsistency`: return a cursor over the inconsistencies."""
     router = request.node
     size = batch_size_of(request.args.get("cursor", {}))
-    reply = await router.routing.config.command("admin", {"_configsvrCheckMetadata": 1})
+    reply = await router.routing.config.from_primary("admin", {"_configsvrCheckMetadata": 1})
     target = request.target
     rows = [
         row
@@ -42,7 +42,7 @@ def _is_about(ns: str, request: Request[Router]) -> bool:
 
 async def _shard_differences(router: Router, request: Request[Router]) -> list[Document]:
     """Return the differences between the shards of each sharded collection."""
-    reply = await router.routing.config.command(
+    reply = await router.routing.config.from_primary(
         "config", {"find": "collections", "sort": {"_id": 1}, "batchSize": 1_000_000}
     )
     rows: list[Document] = []

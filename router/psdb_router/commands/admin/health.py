@@ -85,7 +85,7 @@ async def _of_set(
     clocks |= {one.address: one.wall_ms for one in members if one.wall_ms}
     if members and (refused := _refused_time(router, members[0])):
         is_writable, found = False, [refused, *found]
-    if channel is router.routing.config and router.routing.cluster_id is None:
+    if channel is router.routing.config.channel and router.routing.cluster_id is None:
         remedy = f"If the cluster is new, run psdb initiate. Otherwise: {findings.LOST_SET_REMEDY}"
         found = [
             replace(f, remedy=remedy) if f.remedy == findings.LOST_SET_REMEDY else f for f in found

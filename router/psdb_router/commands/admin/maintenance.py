@@ -29,7 +29,7 @@ async def fsync(request: Request[Router]) -> Reply:
 
 async def all_servers(request: Request[Router]) -> list[tuple[str, Shard]]:
     routing = request.node.routing
-    return list(({CONFIG: routing.config} | dict(await routing.shards())).items())
+    return list(({CONFIG: routing.config.channel} | dict(await routing.shards())).items())
 
 
 async def _lock_cluster(request: Request[Router]) -> Reply:

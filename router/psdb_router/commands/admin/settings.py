@@ -21,9 +21,9 @@ def command_of(request: Request[Router]) -> Document:
     return {name: value for name, value in body.items() if name not in GENERIC_FIELDS}
 
 
-async def run_on_config(request: Request[Router]) -> Reply:
-    config = request.node.routing.config
-    return without_times(await config.command("admin", command_of(request)))
+async def read_from_config(request: Request[Router]) -> Reply:
+    answer = await request.node.routing.config.from_any_member(request.db, command_of(request))
+    return without_times(answer.reply)
 
 
 async def run_everywhere(request: Request[Router]) -> Reply:
@@ -31,7 +31,7 @@ async def run_everywhere(request: Request[Router]) -> Reply:
     router, command = request.node, command_of(request)
     if "writeConcern" in request.body:  # the default, which this may correct, can be unattainable
         command["writeConcern"] = request.body["writeConcern"]
-    reply = await router.routing.config.command("admin", command)
+    reply = await router.routing.config.from_primary("admin", command)
     shards = await router.routing.shards()
     await asyncio.gather(*(channel.command("admin", command) for _name, channel in shards))
     return without_times(reply)
@@ -45,8 +45,8 @@ async def validate_db_metadata(request: Request[Router]) -> Reply:
 
 
 COMMANDS = (
-    bind("getClusterParameter", run_on_config),
-    bind("getDefaultRWConcern", run_on_config),
+    bind("getClusterParameter", read_from_config),
+    bind("getDefaultRWConcern", read_from_config),
     bind("removeQuerySettings", run_everywhere),
     bind("setClusterParameter", run_everywhere),
     bind("setDefaultRWConcern", run_everywhere),

@@ -39,7 +39,7 @@ async def on_config(request: Request[Router]) -> Document:
     await router.routing.refresh_shards()
     if request.command.name == "addShard" and reply["shardAdded"] not in router.routing.engines:
         routing, shard = router.routing, await router.routing.shard(reply["shardAdded"])
-        await align_settings(routing.config, shard, is_first=len(routing.joined) == 1)
+        await align_settings(routing.config.channel, shard, is_first=len(routing.joined) == 1)
     return without_times(reply)
 
 
@@ -145,13 +145,13 @@ async def data_distribution(router: Router) -> list[Document]:
 
 async def _unless_blocked(request: Request[Router]) -> Document:
     """Run a command of the config server that a user write block refuses."""
-    await check_write_block(request.node.routing.config, request)
+    await check_write_block(request)
     return await on_config(request)
 
 
 async def _recover_stranded(request: Request[Router]) -> Document:
     db = str(request.target).partition(".")[0]
-    await check_writable(request.node.routing.config, request.op.grants, [db])
+    await check_writable(request.node.routing.config.from_primary, request.op.grants, [db])
     return await on_config(request)
 
 

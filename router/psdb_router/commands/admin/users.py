@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+from psdb_router.commands.admin.settings import command_of, read_from_config
 from psdb_router.server import Router
-from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.peers.messages import without_times
 
 
 async def on_config(request: Request[Router]) -> Reply:
-    """Run a user or role command on the config server, and invalidate the cached privileges."""
+    """Change users or roles on the config server, and invalidate the cached privileges."""
     router = request.node
-    command = {name: value for name, value in request.body.items() if name not in GENERIC_FIELDS}
     try:
-        return without_times(await router.routing.config.command(request.db, command))
+        return without_times(
+            await router.routing.config.from_primary(request.db, command_of(request))
+        )
     finally:
         router.accounts.changed()
 
@@ -32,8 +33,8 @@ COMMANDS = (
     bind("revokePrivilegesFromRole", on_config),
     bind("revokeRolesFromRole", on_config),
     bind("revokeRolesFromUser", on_config),
-    bind("rolesInfo", on_config),
+    bind("rolesInfo", read_from_config),
     bind("updateRole", on_config),
     bind("updateUser", on_config),
-    bind("usersInfo", on_config),
+    bind("usersInfo", read_from_config),
 )

@@ -119,5 +119,5 @@ async def map_reduce(request: Request[Router]) -> Any:
 async def aggregate_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run a pipeline over a sharded collection."""
     if type(request.body.get("pipeline")) is not list:  # a shard reports the error
-        return await request.node.forwarder.forward_to(request, chunk_map.owners[0], chunk_map)
+        return await request.node.forwarder.forward_to(request, chunk_map.any_owner(), chunk_map)
     return await routed.split_pipelines.aggregate(request, chunk_map)

@@ -18,7 +18,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
-from psdb_router.catalog.routing_table import CONFIG_DATABASES, on_primary_shard
+from psdb_router.catalog.routing_table import CONFIG_DATABASES, Target, on_primary_shard
 from psdb_router.catalog.stale_retry import stale_placement
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.catalog.write_block import check_write_block
@@ -44,6 +44,7 @@ async def run_on_shards(
     shards: list[str] | None = None,
     *,
     versioned: bool = True,
+    primary: Target | None = None,
 ) -> dict[str, Document]:
     """Run a command on the shards of a collection; return the replies by shard.
 
@@ -51,17 +52,21 @@ async def run_on_shards(
         command: The command without generic arguments; by default the client's.
         shards: The shards to run it on; by default all that own chunks.
         versioned: Whether to attach shard versions.
+        primary: The database's primary shard, if the command depends on that role. It then also
+            checks the database version, because `movePrimary` changes no shard version.
     """
     router, passthrough = request.node, Passthrough.of(request)
     names = chunk_map.owners if shards is None else shards
     fields = passthrough.command_fields() if command is None else command
     generic = passthrough.for_write() if request.command.write_concern else passthrough.for_read()
     channels = [await router.routing.shard(name) for name in names]
+    versions = {name: chunk_map.routed(name) for name in names if versioned}
+    if primary is not None and primary.routed is not None:
+        shard_version = versions[primary.shard].shard
+        versions[primary.shard] = RoutingMetadata(shard_version, primary.routed.database)
     replies = await asyncio.gather(
         *(
-            passthrough.run(
-                channel, request.db, fields | generic, chunk_map.routed(name) if versioned else None
-            )
+            passthrough.run(channel, request.db, fields | generic, versions.get(name))
             for name, channel in zip(names, channels, strict=True)
         ),
         return_exceptions=True,
@@ -76,18 +81,17 @@ async def run_on_shards(
     }
 
 
-async def _with_primary(request: Request[Router], chunk_map: ChunkMap) -> list[str]:
-    """Return the owners plus the primary shard, which has every collection of its database."""
-    primary = await request.node.routing.primary(request.db)
-    return sorted({*chunk_map.owners, *([primary] if primary is not None else [])})
-
-
 async def on_all(
     request: Request[Router], chunk_map: ChunkMap, command: Document | None = None
 ) -> Document:
-    """Run a command on the owners and the primary shard; return the first reply, plus `raw`."""
-    shards = await _with_primary(request, chunk_map)
-    return combined(request.node, await run_on_shards(request, chunk_map, command, shards))
+    """Run a command on the owners, and on the primary shard, which has every collection.
+
+    Returns the first reply, plus `raw`.
+    """
+    primary = await request.node.routing.primary_target(request.db, create=False)
+    shards = sorted({*chunk_map.owners, primary.shard} if primary.routed else chunk_map.owners)
+    parts = await run_on_shards(request, chunk_map, command, shards, primary=primary)
+    return combined(request.node, parts)
 
 
 def combined(router: Router, parts: dict[str, Document]) -> Document:
@@ -100,9 +104,10 @@ def combined(router: Router, parts: dict[str, Document]) -> Document:
 
 
 async def on_any_shard(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Forward a command to one shard. In case the shards differ, it is that of the first chunk."""
+    """Forward a command to one shard. In case they differ, that of the first chunk is preferred."""
     first = chunk_map.shard_of(chunk_map.pattern.bound_key(chunk_map.pattern.lowest))
-    return await request.node.forwarder.forward_to(request, first, chunk_map, opens_cursor=True)
+    shard = await request.node.routing.reachable([first, *chunk_map.owners])
+    return await request.node.forwarder.forward_to(request, shard, chunk_map, opens_cursor=True)
 
 
 async def convert_to_capped(_request: Request[Router], _chunk_map: ChunkMap) -> Any:
@@ -139,7 +144,7 @@ async def drop(request: Request[Router]) -> Any:
         probe = {"find": name, "collectionUUID": uuid, "batchSize": 0, "singleBatch": True}
         await primary.channel.command(db, probe)
     ns = f"{db}.{name}"
-    await check_write_block(request.node.routing.config, request)
+    await check_write_block(request)
     command: Document = {"_configsvrDropCollection": 1, "ns": ns}
     try:
         reply = await router.run_ddl(command if uuid is None else {**command, "uuid": uuid})
@@ -159,7 +164,7 @@ async def drop_database(request: Request[Router]) -> Any:
     if request.target not in (1, 1.0) or db in ("admin", "config", "local"):
         return NotImplemented
     own_arguments(request)
-    await check_write_block(request.node.routing.config, request)
+    await check_write_block(request)
     try:
         await router.run_ddl({"_configsvrDropDatabase": 1, "database": db})
     finally:
@@ -182,12 +187,12 @@ async def rename_collection(request: Request[Router]) -> Any:
     if not on_primary_shard(placement) or not on_primary_shard(
         await router.routing.find(target_db, target_name)
     ):
-        await check_write_block(request.node.routing.config, request)
+        await check_write_block(request)
         fields = Passthrough.of(request).command_fields(request.command.name)
         await rename_tracked(router.routing, router.world.random, source, fields)
         return {}
     if target_db != source_db and placement.exists:
-        await router.routing.config.command(
+        await router.routing.config.from_primary(
             "admin",
             {
                 "_configsvrGetDatabase": 1,
@@ -336,7 +341,7 @@ async def db_stats(request: Request[Router]) -> Any:
     """Sum a database's statistics over the shards, and list each shard's under `raw`."""
     router, passthrough, db = request.node, Passthrough.of(request), request.db
     if db in ("admin", "config", "local"):
-        targets = {"config": router.routing.config}
+        targets = {"config": router.routing.config.channel}
     else:
         targets = dict(await router.routing.shards())
         if db in router.routing.foreign_databases:

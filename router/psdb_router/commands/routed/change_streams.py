@@ -17,13 +17,14 @@ from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.catalog.stale_retry import stale_placement
 from psdb_router.change_streams.merged import MergedEvents, confirm_topology, find_move
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
+from psdb_router.config_servers import PATIENCE_SECONDS
 from psdb_router.foreign.change_streams import moved_error, truncate_batch
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.transactions.sessions import with_body
 from psdb_server.arguments.numbers import at_least
 from psdb_server.dispatch.command import RawReply, Request
-from psdb_server.dispatch.error_labels import with_stream_label
+from psdb_server.dispatch.error_labels import OUTAGE_CODES, with_stream_label
 from psdb_server.dispatch.first_batch import open_cursor
 from psdb_server.dispatch.replies import close_body, cursor_elements, document_elements
 from psdb_server.peers.shards import Shard
@@ -91,8 +92,7 @@ async def open_stream(request: Request[Router]) -> Any:
     }
     try:
         await _open_on_all(ports.passthrough, source, request.db, commands)
-        # Drivers give up if a resumption fails, so during an outage the first batch does the check.
-        if not router.routing.config.lacks_primary():
+        if not router.routing.config.has_lost_primary():
             await _check_opened(source, ns)
         cursor, batch = await open_cursor(request, ns, source, size, is_stream=True)
         cursor.tailable = cursor.await_data = True
@@ -257,13 +257,20 @@ async def _open_on_all(
 
 
 async def _check_opened(source: MergedEvents, ns: str) -> None:
-    """Verify that the list of shards has not changed while the cursors were opened."""
+    """Verify that the list of shards has not changed while the cursors were opened.
+
+    Drivers give up if a resumption fails, so during an outage the first batch does the check.
+    """
     try:
-        await source.check_shards()
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            await source.check_shards()
+    except TimeoutError:
+        pass
     except MongoError as error:
         if error.code == Code.RETRY_CHANGE_STREAM:  # drivers resume only a stream that has opened
             raise stale_placement(ns) from error
-        raise
+        if error.code not in OUTAGE_CODES:
+            raise
 
 
 async def _reply(

@@ -113,7 +113,8 @@ async def _run_on_one(
             statement = {"u": body["update"], "arrayFilters": body.get("arrayFilters")}
             shard, routed = await attempt.upsert(statement, body)
         else:
-            shard, routed = chunk_map.owners[0], attempt.routed(chunk_map.owners[0])
+            shard = chunk_map.any_owner()
+            routed = attempt.routed(shard)
             command = _without_effect(command)
         try:
             reply = await passthrough.run(

@@ -18,10 +18,11 @@ from psdb_router.catalog.collections import describe_parts
 from psdb_router.catalog.routing_table import Target
 from psdb_router.catalog.stale_retry import stale_placement
 from psdb_router.catalog.write_block import check_write_block
-from psdb_router.commands.routed.catalog import combined, on_all
+from psdb_router.commands.routed.catalog import combined, on_all, run_on_shards
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.error_labels import OUTAGE_CODES
 from psdb_server.peers.messages import without_times
 
 _PASSED_ON: Final = ("apiStrict", "apiVersion", "comment", "maxTimeMS", "rawData", "writeConcern")
@@ -51,7 +52,7 @@ async def alter(request: Request[Router], chunk_map: ChunkMap) -> Any:
                 reason = "cannot set 'prepareUnique' for index"
                 _check_unique(chunk_map, spec, Code.INVALID_OPTIONS, reason)
     command = Passthrough.of(request).command_fields()
-    await check_write_block(request.node.routing.config, request)
+    await check_write_block(request)
     return await _on_config(router, "_configsvrAlterCollection", chunk_map, command=command)
 
 
@@ -80,8 +81,23 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     command = Passthrough.of(request).command_fields()
     command |= {name: request.body[name] for name in _PASSED_ON if name in request.body}
     key = chunk_map.row["key"]
-    await check_write_block(request.node.routing.config, request)
-    return await _on_config(router, "_configsvrCreateIndexes", chunk_map, command=command, key=key)
+    # Many programs create their indexes at every start, which must work without a coordinator.
+    if not (router.routing.config.has_lost_primary() and await _exist(router, chunk_map, specs)):
+        try:
+            await check_write_block(request)
+            name = "_configsvrCreateIndexes"
+            return await _on_config(router, name, chunk_map, command=command, key=key)
+        except MongoError as error:
+            is_outage = error.code in OUTAGE_CODES and router.routing.config.has_lost_primary()
+            if not (is_outage and await _exist(router, chunk_map, specs)):
+                raise
+    return combined(router, await run_on_shards(request, chunk_map))
+
+
+async def _exist(router: Router, chunk_map: ChunkMap, specs: list[Document]) -> bool:
+    """Return whether every owner has indexes of these names, and so would build none of them."""
+    names = ["_id_" if spec.get("key") == {"_id": 1} else str(spec.get("name")) for spec in specs]
+    return all(name in found for found in await _indexes(router, chunk_map) for name in names)
 
 
 async def _indexes(router: Router, chunk_map: ChunkMap) -> list[dict[str, Document]]:

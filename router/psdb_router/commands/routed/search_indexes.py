@@ -12,7 +12,7 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.stale_retry import retry_on_stale
+from psdb_router.catalog.stale_retry import retry_on_stale, stale_placement
 from psdb_router.commands.routed.catalog import on_all, run_on_shards
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
@@ -22,30 +22,34 @@ _ALREADY_DONE: Final = (Code.INDEX_ALREADY_EXISTS, Code.INDEX_NOT_FOUND)
 
 async def change(request: Request[Router], chunk_map: ChunkMap) -> Document:
     """Run `createSearchIndexes`, `updateSearchIndex` or `dropSearchIndex`."""
-    primary = await request.node.routing.primary(request.db) or chunk_map.owners[0]
+    primary = await request.node.routing.primary_target(request.db, create=False)
+    if not primary.exists:
+        raise stale_placement(chunk_map.ns)
     try:
-        replies = await run_on_shards(request, chunk_map, shards=[primary])
+        replies = await run_on_shards(request, chunk_map, shards=[primary.shard], primary=primary)
     except MongoError as error:
         if error.code in _ALREADY_DONE:
-            await _copy_definitions(request, chunk_map.ns, primary)
+            await _copy_definitions(request, chunk_map.ns)
         raise
-    await _copy_definitions(request, chunk_map.ns, primary)
-    return replies[primary]
+    await _copy_definitions(request, chunk_map.ns)
+    return replies[primary.shard]
 
 
-async def _copy_definitions(request: Request[Router], ns: str, primary: str) -> None:
+async def _copy_definitions(request: Request[Router], ns: str) -> None:
     routing = request.node.routing
-    shard = await routing.shard(primary)
-    part = await shard.command("admin", {"_shardsvrDescribePart": 1, "ns": ns})
-    definitions = part.get("options", {}).get("searchIndexes")
-    if definitions is None:
-        return
-    command = {"_shardsvrAdoptSearchIndexes": request.target, "searchIndexes": definitions}
 
     async def attempt() -> None:
         placement = await routing.find(request.db, request.target)
         chunk_map = placement if isinstance(placement, ChunkMap) else placement.moved
-        if chunk_map is not None:
+        if chunk_map is None:
+            return
+        primary = await routing.primary_target(request.db, create=False)
+        part = await primary.channel.command("admin", {"_shardsvrDescribePart": 1, "ns": ns})
+        if not part["exists"]:  # the database has moved meanwhile, or the collection was dropped
+            routing.forget(request.db)
+            raise stale_placement(ns)
+        if (definitions := part["options"].get("searchIndexes")) is not None:
+            command = {"_shardsvrAdoptSearchIndexes": request.target, "searchIndexes": definitions}
             await on_all(request, chunk_map, command)
 
     await retry_on_stale(routing, ns, attempt)

@@ -105,7 +105,7 @@ async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     shard = None if writes is None else _only_shard(chunk_map, writes)
     if writes is None or not writes or shard is not None:
         # Any shard can report a malformed command.
-        return await router.forwarder.forward_to(request, shard or chunk_map.owners[0], chunk_map)
+        return await router.forwarder.forward_to(request, shard or chunk_map.any_owner(), chunk_map)
     _validate(request, writes)
     batch = _batch_for(request)
     if len(writes) == 1 and not writes[0].multi:
