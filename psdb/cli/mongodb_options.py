@@ -100,6 +100,7 @@ IMPLEMENTED: Final = _options(
     "--transitionToAuth security.transitionToAuth",
     "--verbose systemLog.verbosity",
     "--version",
+    "--waitForCatalog sharding.waitForCatalog",
     f"--wiredTigerCacheSizeGB= {_ENGINE}.cacheSizeGB",
     "systemLog.component",
 )

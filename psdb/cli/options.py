@@ -232,6 +232,8 @@ def as_document(options: argparse.Namespace, argv: list[str]) -> Document:
             document.setdefault("replication", {})["oplogSizeMB"] = options.oplogSize
     if getattr(options, "configdb", None):
         document["sharding"] = {"configDB": options.configdb}
+        if options.waitForCatalog:
+            document["sharding"]["waitForCatalog"] = True
     elif options.command in ("shardsvr", "configsvr") and not (
         options.noClusterRole or options.unsharded
     ):

@@ -33,6 +33,11 @@ def add_servers(commands: Any) -> None:
         metavar="[SET/]HOST:PORT,…",
         help="addresses of the config servers",
     )
+    router.add_argument(
+        "--waitForCatalog",
+        action="store_true",
+        help="do not listen until a config server has answered, so that drivers use other routers",
+    )
     router.add_argument("--router", action="store_true", help=argparse.SUPPRESS)
     router.set_defaults(repair=False, shutdown=False)
     _add_shared_port(router)

@@ -8,7 +8,7 @@ import os
 import platform
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias, cast
@@ -48,6 +48,7 @@ from psdb_wire.server import Server
 from psdb_world import collector, heaps
 from psdb_world.background import BackgroundTasks
 from psdb_world.files import descriptors, ownership
+from psdb_world.futures import first_done
 from psdb_world.log import Logger
 from psdb_world.logs.log_writer import Output, RealLog
 from psdb_world.network.tls import Tls, TlsError
@@ -62,6 +63,7 @@ from psdb_world.testing.faults import with_faults
 
 _TRIM_SECONDS: Final = 2.0
 _TRIMS_PER_COLLECTION: Final = 10
+_REMINDER_SECONDS: Final = 30.0
 _SERVICES: Final = {"router": "R", "shardsvr": "S", "configsvr": "S"}
 
 Host: TypeAlias = Callable[[Node, int, asyncio.Event], Awaitable[None]]
@@ -251,6 +253,9 @@ async def _serve(
             await _start(servers, options)
     except (MongoError, OSError) as error:
         return _cannot_start(options, output, error)
+    waits_for_catalog = getattr(options, "waitForCatalog", False)
+    if waits_for_catalog and not await _reaches_catalog(front, stopped, log):
+        return await _stop(servers, log.bind(ctx="main"))
     collector.gc_freeze()
     descriptors.reserve_for_imports(FILES)
     front.server = server = Server(
@@ -282,6 +287,20 @@ async def _serve(
         trimming.cancel()
         with _reporting(options, log, "stopping", world.disk):
             return await _stop(servers, log.bind(ctx="main"))
+
+
+async def _reaches_catalog(router: Any, stopped: asyncio.Event, log: Logger) -> bool:
+    """Wait until a router has reached a config server; return False if it must stop first."""
+    waits = [asyncio.ensure_future(one) for one in (router.wait_for_catalog(), stopped.wait())]
+    while not any(task.done() for task in waits):
+        # This line counts as progress, without which `--fork` would kill the router.
+        log.info(activity.LINE_ID, "Waiting for a config server before listening")
+        with suppress(TimeoutError):
+            await asyncio.wait_for(first_done(*waits), _REMINDER_SECONDS)
+    for task in waits:
+        if not task.cancel():
+            task.result()
+    return not stopped.is_set()
 
 
 def _report_invalid_certificate(world: World, log: Logger) -> None:
