@@ -66,6 +66,10 @@ class Case(NamedTuple):
         return self.fault != "none" or any(step.is_ddl for step in self.request_steps)
 
     @property
+    def changes_search_indexes(self):
+        return any(step.is_ddl and "SearchIndex" in step.name for step in self.request_steps)
+
+    @property
     def may_change_data(self):
         """Whether the final data is worth reading. Other cases check the change's own effect."""
         return self.fault != "none" or any(step.writes for step in self.request_steps)

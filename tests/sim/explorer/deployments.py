@@ -50,6 +50,14 @@ THRESHOLDS = {
 """With these, cursors, joins and writes need several batches for sixteen documents."""
 
 
+async def _search_indexes(driver, db, name):
+    """List the search indexes after adding one, which spreads the primary shard's definitions."""
+    probe = {"name": "probe", "definition": {"mappings": {"dynamic": True}}}
+    await driver.call(Step({"createSearchIndexes": name, "indexes": [probe]}, db))
+    rows = (await driver.call(Step({"listSearchIndexes": name}, db)))["rows"]
+    return {row["name"]: row["latestDefinition"] for row in rows}
+
+
 class Deployment:
     """Servers on a loop of their own. They are never stopped, so they belong in a forked process.
 
@@ -90,6 +98,8 @@ class Deployment:
                     for spec in (await driver.call(Step({"listIndexes": name}, db)))["rows"]:
                         if spec["name"] not in SHARD_KEY_INDEXES:
                             found[f"{db}.{name} index {spec['name']}"] = spec
+                    if case.changes_search_indexes:
+                        found[f"{db}.{name} search"] = await _search_indexes(driver, db, name)
         return found
 
     async def _start_node(self, name, make):

@@ -144,6 +144,7 @@ _SUBQUERY = {"let": {"j": "$j"}, "pipeline": [{"$match": {"$expr": {"$eq": ["$k"
 _GROUP = {"$group": {"_id": {"$mod": ["$k", 4]}, "value": {"$sum": "$v"}}}
 _JOINED_TOTAL = {"$group": {"_id": None, "value": {"$sum": {"$sum": "$joined.v"}}}}
 _SEARCH = {"name": "text", "definition": {"mappings": {"dynamic": True}}}
+_STATIC_MAPPING = {"mappings": {"fields": {"title": {"type": "string"}}}}
 _CREATE_SEARCH = command(createSearchIndexes=MAIN, indexes=[_SEARCH])
 _LIST_SEARCH = command(_names, listSearchIndexes=MAIN)
 _FILE = command(insert="fs.chunks", documents=[{"_id": 1, "files_id": 1, "n": 0, "data": b"abc"}])
@@ -277,7 +278,8 @@ DEFINITIONS = {
         command(setIndexCommitQuorum=MAIN, indexNames=["spare_1"], commitQuorum=1)
     ),
     "updateSearchIndex": request(
-        command(updateSearchIndex=MAIN, **_SEARCH), setup=(_CREATE_SEARCH,)
+        command(updateSearchIndex=MAIN, name="text", definition=_STATIC_MAPPING),
+        setup=(_CREATE_SEARCH,),
     ),
 }
 DESCRIPTIONS = {

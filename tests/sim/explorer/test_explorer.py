@@ -122,6 +122,7 @@ def test_a_slice(explorer, pytestconfig, suite):
         "createIndexes/plain/reshard+rename/main/main/stale/none/request-held/8",
         "createIndexes/plain/reshard+rename/main/main/stale/none/request-held/15",
         "createSearchIndexes/plain/removeShard/main/main",
+        "createSearchIndexes/plain/movePrimary/main/main",
         "setIndexCommitQuorum/plain/removeShard/main/main",
         "update-shard-key/transaction/exchange-chunks/main/main/stale/none/request-held/commands",
     ],
