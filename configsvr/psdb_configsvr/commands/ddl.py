@@ -17,6 +17,7 @@ from psdb_configsvr.ddl.refine_key import REFINE
 from psdb_configsvr.ddl.rename_collection import RENAME
 from psdb_configsvr.foreign.move import FOREIGN_MOVE
 from psdb_configsvr.member import ConfigMember
+from psdb_configsvr.shards.barriers import wait_for_database, wait_for_end
 from psdb_configsvr.shards.participants import receiving_shard
 from psdb_server.arguments.namespaces import check_new_collection_name, split_namespace
 from psdb_server.dispatch.command import Reply, Request, bind
@@ -29,6 +30,7 @@ async def alter_collection(request: Request[ConfigMember]) -> Reply:
     # The command is stored as BSON, because a validator has `$` names.
     document = {"_id": str(request.target), "command": bson_codec.encode(args["command"])}
     document |= {name: args[name] for name in ("uuid", "partial") if name in args}
+    await wait_for_database(request.node.cluster, request.op, str(request.target))
     return await run_coordinator(request, ALTER, request.node.cluster, document)
 
 
@@ -42,6 +44,7 @@ async def create_indexes(request: Request[ConfigMember]) -> Reply:
     """Build indexes on a collection's shards, and return their `replies`."""
     args = request.args
     document = state_document(str(request.target), args["uuid"], args["key"], args["command"])
+    await wait_for_database(request.node.cluster, request.op, str(request.target))
     return await run_coordinator(request, CREATE_INDEXES, request.node.cluster, document)
 
 
@@ -50,6 +53,7 @@ async def drop_collection(request: Request[ConfigMember]) -> Reply:
     document = {"_id": request.args["ns"]}
     if "uuid" in request.args:
         document["uuid"] = request.args["uuid"]
+    await wait_for_database(request.node.cluster, request.op, request.args["ns"])
     return {"dropped": True, **await run_coordinator(request, DROP, request.node.cluster, document)}
 
 
@@ -60,6 +64,12 @@ async def drop_database(request: Request[ConfigMember]) -> Reply:
         "existed": True,
         **await run_coordinator(request, DROP_DATABASE, request.node.cluster, document),
     }
+
+
+async def await_drop(request: Request[ConfigMember]) -> Reply:
+    """Answer a shard once no drop needs its critical section with this `id`."""
+    await wait_for_end(request.node.cluster, request.op, request.args["id"])
+    return {}
 
 
 async def move_primary(request: Request[ConfigMember]) -> Reply:
@@ -119,6 +129,7 @@ async def rename(request: Request[ConfigMember]) -> Reply:
 
 COMMANDS = (
     bind("_configsvrAlterCollection", alter_collection),
+    bind("_configsvrAwaitDrop", await_drop),
     bind("_configsvrCreateIndexes", create_indexes),
     bind("_configsvrJoinAlterations", join_alterations),
     bind("_configsvrDropCollection", drop_collection),

@@ -15,6 +15,7 @@ from psdb_configsvr.catalog.routing import (
 )
 from psdb_configsvr.foreign.leases import LEASE_SECONDS, WAIT_SECONDS
 from psdb_configsvr.member import ConfigMember
+from psdb_configsvr.shards import barriers
 from psdb_server.dispatch.command import Reply, Request, bind
 
 
@@ -79,6 +80,8 @@ async def commit_migration(request: Request[ConfigMember]) -> Reply:
             Code.CONFLICTING_OPERATION_IN_PROGRESS,
             f"{chunk_map.ns} was replaced during the migration",
         )
+    if barriers.is_being_dropped(cluster, chunk_map.ns):  # the recipient may have no barrier
+        raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{chunk_map.ns} is being dropped")
     chunks.check_may_migrate(chunk_map.row)
     if cluster.store.find("shards", args["toShard"]) is None:
         raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {args['toShard']} does not exist")
@@ -112,6 +115,8 @@ async def lease(request: Request[ConfigMember]) -> Reply:
         if not request.args["begun"] or now >= seals[db]:
             return {"seconds": 0.0}
         seals[db] = now + WAIT_SECONDS
+    elif barriers.is_being_dropped(cluster, db) and not request.args["begun"]:
+        return {"seconds": 0.0}
     return {"seconds": LEASE_SECONDS}
 
 

@@ -1,7 +1,8 @@
 """The coordinator that drops a sharded collection on all shards.
 
-The log entry that starts the operation also removes the collection from the catalog. The name
-cannot be reused until every shard has dropped its part.
+Once the shards hold back the collection's writes (`psdb_configsvr.shards.barriers`), one log entry
+starts the operation and removes the collection from the catalog. Each shard lowers its barrier when
+it drops its part. The name cannot be sharded again until every shard has done so.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from psdb_base.errors import MongoError
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.catalog.zones import with_chunks
+from psdb_configsvr.shards.barriers import prepare_drop
 from psdb_configsvr.shards.participants import command_on
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
 
@@ -21,10 +23,9 @@ async def _remove_from_catalog(change: Coordinator[ClusterContext]) -> bool:
     """
     cluster, ns = change.context, change.ns
     await cluster.store.ready("chunks", "collections", "tags", COORDINATORS)
-    removals = with_chunks(cluster.store, ns)
     row = cluster.store.find("collections", ns)
     if row is None:
-        if removals:
+        if removals := with_chunks(cluster.store, ns):
             cluster.store.write([], removals)
             await cluster.store.settled()
         change.respond({"dropped": False})
@@ -32,7 +33,10 @@ async def _remove_from_catalog(change: Coordinator[ClusterContext]) -> bool:
     if change.document.get("uuid", row["uuid"]) != row["uuid"]:
         change.respond({"dropped": False})  # the router starts again, and reports the mismatch
         return False
-    change.begin_with([], [("collections", ns), *removals], uuid=row["uuid"])
+    of_database = cluster.store.find(COORDINATORS, ns.partition(".")[0])
+    if of_database is None or of_database["op"] != "dropDatabase":  # which has its own barriers
+        await prepare_drop(change, [row])
+    change.begin_with([], [("collections", ns), *with_chunks(cluster.store, ns)], uuid=row["uuid"])
     await cluster.store.settled()
     await cluster.store.note("dropCollection.start", ns, {})
     return True
@@ -42,7 +46,9 @@ async def _drop_parts(change: Coordinator[ClusterContext]) -> None:
     """Drop the collection on every shard, continuing past shards that are unreachable."""
     cluster, ns = change.context, change.ns
     failed: MongoError | None = None
-    for shard in cluster.store.shards():
+    blocked = change.document.get("blocked", ())
+    # Writes are waiting on those, and should not also wait for another shard that is down.
+    for shard in sorted(cluster.store.shards(), key=lambda row: row["_id"] not in blocked):
         try:
             await command_on(
                 cluster,
@@ -67,4 +73,5 @@ DROP = Kind(
     locks=own_lock,
     releases_locks=True,
     late="is dropped, but not on all shards yet",
+    destroys=True,
 )

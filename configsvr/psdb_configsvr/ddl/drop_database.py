@@ -1,12 +1,12 @@
 """The coordinator that drops a database on all shards.
 
-It first drops each sharded collection with its own coordinator. Every shard then drops the rest of
-the database. The primary shard goes last, inside the database's critical section, so concurrent
-writes wait and then find that the database is gone.
+The shards hold back the database's writes from the start (`psdb_configsvr.shards.barriers`). Those
+writes later find that the database is gone, and create it again.
 
-One log entry commits the drop: it removes the database's document, its zones and the coordinator,
-and records the outcome of both the drop and the attempt that holds the critical section. If the
-shard has timed out and fenced that attempt, the step on the primary shard is repeated.
+Each sharded collection is dropped with its own coordinator. Every shard then drops the rest of the
+database. The primary shard goes last, and only that step also blocks reads. One log entry commits
+the drop: it removes the database's document, its zones and the coordinator, and records the outcome
+of both the drop and the attempt that holds the critical section.
 
 A shard drops only the collections that it had when the config server confirmed that the drop was in
 progress, so a delayed command never affects a recreated database.
@@ -24,6 +24,7 @@ from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS, CatalogStore
 from psdb_configsvr.ddl.drop_collection import DROP
 from psdb_configsvr.foreign import leases
+from psdb_configsvr.shards.barriers import prepare_drop
 from psdb_configsvr.shards.participants import (
     block,
     check_not_fenced,
@@ -46,6 +47,8 @@ async def _begin(change: Coordinator[ClusterContext]) -> bool:
             await cluster.store.settled()
         change.respond({"existed": False})
         return False
+    rows = cluster.store.unordered("collections")
+    await prepare_drop(change, [row for row in rows if split_namespace(row["_id"])[0] == db])
     change.begin_with(id=Binary(cluster.store.world.random.uuid(), 4))
     await cluster.store.settled()
     await cluster.store.note("dropDatabase.start", db, {})
@@ -76,12 +79,23 @@ async def _drop(change: Coordinator[ClusterContext]) -> None:
             await peer.command(db, {"dropDatabase": 1})
             await _commit(change, identifier)
     else:
-        identifier = await block(change, [] if primary is None else [primary])
+        identifier = await _close(change, primary)
         if primary is not None:
             await command_on(cluster, primary, part)
         await _commit(change, identifier)
         await unblock(change)
     await cluster.store.note("dropDatabase", db, {})
+
+
+async def _close(change: Coordinator[ClusterContext], primary: str | None) -> Binary:
+    """Block the reads on the primary shard too, and return the id of its critical section."""
+    cluster, shards = change.context, [] if primary is None else [primary]
+    identifier: Binary | None = change.document.get("attempt")
+    if identifier is None or cluster.store.find(routing.OUTCOMES, identifier) is not None:
+        return await block(change, shards)  # 0.8.0 began the drop, or let a shard fence it
+    for shard in shards:
+        await command_on(cluster, shard, {"_shardsvrBlock": 1, "id": identifier, "ns": change.ns})
+    return identifier
 
 
 async def _drop_sharded(change: Coordinator[ClusterContext]) -> None:
@@ -92,6 +106,7 @@ async def _drop_sharded(change: Coordinator[ClusterContext]) -> None:
     for ns in names:
         if split_namespace(ns)[0] == change.ns:
             await cluster.coordinators.execute(DROP, cluster, {"_id": ns})
+            change.note_progress()
 
 
 async def _commit(change: Coordinator[ClusterContext], identifier: Binary) -> None:
@@ -113,8 +128,9 @@ DROP_DATABASE = Kind(
     "dropDatabase",
     "DropDatabaseCoordinator",
     COORDINATORS,
-    (Phase("drop", _drop, undo=unblock),),
+    (Phase("drop", _drop),),
     begin=_begin,
     locks=own_lock,
     late="is dropped, but not on all shards yet",
+    destroys=True,
 )

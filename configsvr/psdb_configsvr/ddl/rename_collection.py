@@ -3,6 +3,9 @@
 Every shard enters two critical sections, one for the source and one for the target, which have
 separate ids. One log entry moves the source's metadata and zones to the new name and removes the
 target's. Each shard then renames its local collection.
+
+Between two attempts, clients can write to the target. A rename that may drop the target therefore
+commits only while its client is still waiting, and so cannot have written since its answer.
 """
 
 from __future__ import annotations
@@ -19,7 +22,13 @@ from psdb_configsvr.shards import participants
 from psdb_configsvr.shards.source import Source
 from psdb_server.arguments.namespaces import OUT_PREFIX, split_namespace
 from psdb_server.arguments.out_target import check_unchanged
-from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, database_and_own_lock
+from psdb_shardsvr.coordination.coordinator import (
+    AttemptAbortedError,
+    Coordinator,
+    Kind,
+    Phase,
+    database_and_own_lock,
+)
 from psdb_store.records.collection import split_options
 
 
@@ -85,8 +94,14 @@ def _sections(change: Coordinator[ClusterContext]) -> list[tuple[Binary, str]]:
     return [(args["attemptTo"], args["to"]), (args["attempt"], change.ns)]
 
 
+def _check_awaited(change: Coordinator[ClusterContext]) -> None:
+    if change.document["dropTarget"] and not change.clients:
+        raise AttemptAbortedError
+
+
 async def _commit(change: Coordinator[ClusterContext]) -> None:
     cluster, ns, to = change.context, change.ns, change.document["to"]
+    _check_awaited(change)
     await change.new_attempt(
         blocked=[row["_id"] for row in cluster.store.shards()],
         attemptTo=Binary(cluster.store.world.random.uuid(), 4),
@@ -96,6 +111,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
         await participants.enter_critical_sections(change, *section)
     source = await _validated_source(change)
     await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
+    _check_awaited(change)
     changes: Changes = []
     for identifier in (change.document["id"], *dict(_sections(change))):
         participants.check_not_fenced(cluster.store, identifier)

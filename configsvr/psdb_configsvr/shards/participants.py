@@ -95,7 +95,8 @@ async def block(change: Coordinator[ClusterContext], shards: list[str]) -> Binar
 
 async def unblock(change: Coordinator[ClusterContext]) -> None:
     """Release the latest attempt's critical sections. An unreachable shard does so later itself."""
-    for shard in change.document.get("blocked", ()):
+
+    async def release(shard: str) -> None:
         command: Document = {
             "_shardsvrUnblock": 1,
             "id": change.document["attempt"],
@@ -111,6 +112,8 @@ async def unblock(change: Coordinator[ClusterContext]) -> None:
                 namespace=change.ns,
                 error=str(error),
             )
+
+    await asyncio.gather(*map(release, change.document.get("blocked", ())))
 
 
 async def refresh(cluster: ClusterContext, shards: list[str], ns: str) -> None:

@@ -27,6 +27,11 @@ COMMANDS: Final = (
         ),
         target="string",
     ),
+    _request(
+        "_configsvrAwaitDrop",
+        "Internal: wait for the drop that holds a critical section.",
+        (Field("id", "uuid", required=True),),
+    ),
     _request("_configsvrCheckMetadata", "Internal: check the catalog's consistency.", writes=False),
     _request(
         "_configsvrCommitMigration",

@@ -122,6 +122,15 @@ COMMANDS: Final = (
         writes=False,
     ),
     _step(
+        "_shardsvrHoldWrites",
+        "Internal: enter a critical section that admits reads.",
+        (
+            Field("id", "uuid", required=True),
+            Field("ns", "string", required=True),
+            Field("barrier", "string", required=True),
+        ),
+    ),
+    _step(
         "_shardsvrMakePart",
         "Internal: create the local part of a collection.",
         (

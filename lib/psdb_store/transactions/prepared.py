@@ -110,6 +110,7 @@ class PreparedTransaction:
         at: The prepare timestamp as an integer. The commit timestamp is never earlier.
         writes: Its writes.
         effects: Their log effects, in order.
+        namespaces: The collections that it writes.
         index: Log index of its latest entry: the `prepare` or the decision.
         decided: 0 while undecided, the commit timestamp if committed, None if aborted.
         ended: Opens when the decision has taken effect.
@@ -126,7 +127,7 @@ class PreparedTransaction:
         self.decided: int | None = 0
         self.ended = asyncio.Event()
         self.is_committed = False
-        self._namespaces = set(map(itemgetter("ns"), writes.effects))
+        self.namespaces = set(map(itemgetter("ns"), writes.effects))
         self._held: list[tuple[Collection, list[int], list[tuple[str, bytes]]]] = []
 
     @property
@@ -136,7 +137,7 @@ class PreparedTransaction:
 
     def concerns(self, name: str) -> bool:
         """Return whether it writes to the named collection or database."""
-        return any(name in (ns, ns.partition(".")[0]) for ns in self._namespaces)
+        return any(name in (ns, ns.partition(".")[0]) for ns in self.namespaces)
 
     def end(self) -> None:
         """Do nothing: only the coordinator can end a prepared transaction."""

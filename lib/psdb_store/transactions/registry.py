@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -94,10 +94,10 @@ class OpenTransactions:
             self._writer.append_decision(session, Writes([]), by)
         return prepared.index
 
-    def abort_users_of(self, name: str) -> None:
-        """Abort the transactions that have used or created a collection, or one of a database."""
+    def abort_users_of(self, selects: Callable[[str], bool]) -> None:
+        """Abort the transactions that have used or created one of the selected namespaces."""
         for transaction in list(self._open):
-            if any(name in (c.ns, c.db) for c in transaction.touched):
+            if any(selects(c.ns) for c in transaction.touched):
                 transaction.end()
 
     # -- catalog changes -------------------------------------------------------------------------

@@ -25,7 +25,11 @@ Every coordinator has these properties:
   receives the error.
 - **Independence from clients.** The operation continues after a disconnect, `maxTimeMS` or
   `killOp`. An identical request (`_id` and all fields) joins it. If a shard may be unreachable for
-  long, a client waits for 20 seconds and then receives an error saying that work remains.
+  long, a client waits for 20 seconds without progress and then receives an error saying that work
+  remains.
+- **No late destruction.** A client may write again as soon as it has an answer, even an error. An
+  operation that destroys documents (`Kind.destroys`) therefore either holds back their writes by
+  then, or is abandoned without effect.
 - **Leadership.** Coordinators stop when the primary's term ends. Waiting clients receive
   InterruptedDueToReplStateChange (11602), so drivers and routers retry on the next primary, which
   continues the operation.
@@ -35,6 +39,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from math import inf
 from typing import Any, Final, Generic, TypeVar
 from weakref import WeakValueDictionary
 
@@ -98,6 +103,10 @@ class Coordinator(Generic[ContextT]):
         answer: The reply for waiting clients. By default it is set to `result` at the end.
         result: The outcome of the operation.
         op: The entry for `currentOp` and `killOp`.
+        clients: The number of commands that are waiting for the answer.
+        advanced_at: The monotonic time of its latest progress.
+        task: The task that runs it.
+        is_abandoned: Whether it was canceled before it began.
     """
 
     def __init__(
@@ -119,6 +128,10 @@ class Coordinator(Generic[ContextT]):
         self.answer: asyncio.Future[Document] = asyncio.get_running_loop().create_future()
         self.op: Operation = service.operations.begin(None, kind.title, self.ns.partition(".")[0])
         self.op.ns, self.op.report = self.ns, self.describe
+        self.clients = 0
+        self.advanced_at = -inf
+        self.task: asyncio.Task[None] | None = None
+        self.is_abandoned = False
         self._held: list[asyncio.Lock] = []
 
     @property
@@ -127,9 +140,14 @@ class Coordinator(Generic[ContextT]):
         return str(self.document.get("ns", self.document["_id"]))
 
     @property
+    def is_preparing(self) -> bool:
+        """Whether it has yet to write its state document."""
+        return self.is_new and "phase" not in self.document
+
+    @property
     def has_begun(self) -> bool:
         """Whether the stored state document is its own, and not that of another operation."""
-        return (not self.is_new or "phase" in self.document) and self.stored() is not None
+        return not self.is_preparing and self.stored() is not None
 
     # -- state document --------------------------------------------------------------------------
 
@@ -161,6 +179,7 @@ class Coordinator(Generic[ContextT]):
         """Write the initial state document and an effect as one log entry (see `end_phase`)."""
         self.document = {**self.document, "phase": self.kind.phases[0].name, **fields}
         self._write([*changes, (self.kind.collection, self.document)], removed)
+        self.note_progress()
 
     def end_phase(
         self,
@@ -208,6 +227,10 @@ class Coordinator(Generic[ContextT]):
             unit.commit()
 
     # -- waiting clients -------------------------------------------------------------------------
+
+    def note_progress(self) -> None:
+        """Keep the clients waiting, because the operation is not stalled."""
+        self.advanced_at = self.service.world.clock.monotonic()
 
     def respond(self, answer: Document) -> None:
         """Reply to the waiting clients. The operation itself may continue."""
@@ -381,6 +404,7 @@ class Kind(Struct, frozen=True):
         releases_locks: The locks are released while the operation waits for an unreachable shard.
         late: The error message for a client that has waited too long. If empty, clients keep
             waiting.
+        destroys: It may drop documents, so it does not begin after its client has left.
         make: The `Coordinator` class to instantiate.
     """
 
@@ -392,6 +416,7 @@ class Kind(Struct, frozen=True):
     locks: Callable[[Document], tuple[str, ...]] = lambda _document: ()
     releases_locks: bool = False
     late: str = ""
+    destroys: bool = False
     make: type[Coordinator[Any]] = Coordinator
 
     def phase(self, document: Document) -> int:
@@ -476,8 +501,15 @@ class PrimaryOnlyService:
         """Start a coordinator, or resume one that an earlier primary started."""
         change = kind.make(self, context, kind, document, is_new=is_new)
         self.running.append(change)
-        self.spawn(self._supervise(change))
+        change.task = self.spawn(self._supervise(change))
         return change
+
+    def abandon(self, change: Coordinator[Any]) -> None:
+        """Cancel a coordinator, unless it has written its state document."""
+        if change.is_preparing and change.task is not None and not change.answer.done():
+            change.is_abandoned = True
+            change.task.cancel()
+            self.forget(change)
 
     async def _supervise(self, change: Coordinator[Any]) -> None:
         """Run a coordinator. If it crashes, resume it from its state document, as a primary would.

@@ -19,6 +19,7 @@ from msgspec import Struct
 
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_server.declarations.model import Kind
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operation
@@ -279,6 +280,7 @@ class CollectionCommand(FastPathCommand):
             template.ns,
             routed,
             owned,
+            Kind.WRITE if self.writes else Kind.READ,
             in_past=self.in_transaction,
         )
         self.adopt(collection, template)

@@ -94,7 +94,8 @@ def of_locks(
         cause = "a prepared transaction has no decision, and blocks access to its documents"
         remedy = "Restore the primaries of the other shards, and the network paths to them"
         yield Finding(Kind.UNDECIDED_TRANSACTION, host, cause, remedy)
-    if names := [ns for ns, one in sections.closed.items() if one.seconds > _HELD_SECONDS]:
+    held = sections.barriers | {one: ns for ns, one in sections.closed.items()}
+    if names := [ns for one, ns in held.items() if one.seconds > _HELD_SECONDS]:
         cause = f"an unfinished migration or catalog change blocks {', '.join(names)}"
         remedy = "Restore the primaries of the other shards and the config servers; it then ends"
         yield Finding(Kind.CRITICAL_SECTION, host, cause, remedy)

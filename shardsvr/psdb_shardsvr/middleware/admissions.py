@@ -15,7 +15,7 @@ from psdb_server.auth.grants import BYPASS_MAX_TIME
 from psdb_server.auth.resources import Privilege
 from psdb_server.auth.targets import targets_of
 from psdb_server.declarations.model import Kind
-from psdb_server.declarations.table import WRITES, names_where
+from psdb_server.declarations.table import WRITES, declared, names_where
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, Settings, default_concern
@@ -175,8 +175,11 @@ class Admissions:
     def is_unprofiled(self, _template: RequestTemplate) -> bool:
         return not self._profiler.active
 
-    def has_no_critical_section(self, _template: RequestTemplate) -> bool:
-        return not self._sections.closed
+    def has_no_critical_section(self, template: RequestTemplate) -> bool:
+        sections = self._sections
+        if sections.barriers and sections.barrier_for(template.ns, declared(template.name).kind):
+            return False
+        return not sections.closed
 
     def has_version(self, template: RequestTemplate, routed: RoutingMetadata | None) -> bool:
         return routed is None or self._versions.mismatch(template.ns, routed) is None

@@ -1,7 +1,7 @@
 """The donor side of `movePrimary`, which moves a database to another primary shard.
 
-The unsharded collections are copied inside the database's critical section. If the move commits,
-the donor drops them before it leaves the critical section.
+The unsharded collections are copied behind the database's write barrier, which is closed to reads
+only for the commit. If the move commits, the donor drops them before it leaves that section.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import PROFILE, dropped
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.donor import session_parts
+from psdb_shardsvr.migration.section_holder import holder_of
 from psdb_shardsvr.sharding import documents as names
 from psdb_store.records.collection import Collection
 
@@ -31,8 +32,8 @@ _BATCH_BYTES: Final = 4 * 1024 * 1024
 async def clone_database(migrations: Migrations, op: Operation, args: Document) -> None:
     """Copy the unsharded collections to the recipient while writes to them are blocked."""
     identifier, db = args["id"], args["database"]
-    section = migrations.sharding.sections.closed.get(db)
-    if section is None:
+    holder = holder_of(migrations, identifier)
+    if holder is None or (section := holder.section) is None:
         raise MongoError(
             Code.CONFLICTING_OPERATION_IN_PROGRESS,
             f"{db} cannot be copied outside its critical section",

@@ -28,7 +28,8 @@ async def expect_database(migrations: Migrations, args: Document) -> None:
         return  # the command was sent twice
     migrations.arrivals.latest[db] = arrival = IncomingDatabase(bytes(identifier))
     reply = await migrations.sharding.fetch_outcome(db, identifier)
-    if reply.get("outcome") is not None or db in migrations.sharding.sections.closed:
+    sections = migrations.sharding.sections
+    if reply.get("outcome") is not None or db in (*sections.closed, *sections.barriers.values()):
         raise _unexpected(db)
     async with migrations.arrivals.step:
         _arrival(migrations, db, identifier, accepted=False)

@@ -3,13 +3,16 @@
 The config server makes the shard enter the critical section, commits the catalog change and then
 releases the shard. If the release never arrives, the shard writes the fence, as a migration donor
 does, and applies the outcome. A coordinator document keeps the critical section across a crash.
+
+A drop and `movePrimary` first raise a write barrier (`hold_writes`), and may later close that same
+section. A drop is never fenced while it runs, so its barrier stays for as long as necessary.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -18,8 +21,9 @@ from psdb_shardsvr.coordination.coordinator import Kind, Phase
 from psdb_shardsvr.migration import outcomes, replacement
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.database_donor import drop_moved_collections
-from psdb_shardsvr.migration.section_holder import SectionHolder
+from psdb_shardsvr.migration.section_holder import SectionHolder, holder_of
 from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.critical_sections import DROP
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_world.futures import shield
 
@@ -33,27 +37,59 @@ _SILENT_SECONDS: Final = 20.0
 
 async def close(migrations: Migrations, identifier: Any, ns: str) -> None:
     """Enter the critical section, after running multi-document writes have finished."""
-    running = [c for c in migrations.coordinators.running if c.document["_id"] == identifier]
-    change = (
-        running[0]
-        if running
-        else migrations.coordinators.start(BLOCK, migrations, {"_id": identifier, "ns": ns})
-    )
-    await shield(change.answer)
+    change = await _entered(migrations, {"_id": identifier, "ns": ns})
+    records, engine = migrations.sharding.records, migrations.storage.engine
+    await records.ready()
+    if names.BARRIER in (spec := change.stored() or {}):
+        change.close_section()
+        with engine.unit() as unit:  # the secondaries observe a closed section in the log
+            closed = {name: value for name, value in spec.items() if name != names.BARRIER}
+            records.put(unit, names.COORDINATORS, closed)
+            unit.commit()
+        await change.settled()
 
 
-async def _close(change: SectionHolder) -> bool:
+async def hold_writes(migrations: Migrations, identifier: Any, ns: str, barrier: str) -> None:
+    """Raise a write barrier, after running multi-document writes have finished."""
+    await _entered(migrations, {"_id": identifier, "ns": ns, names.BARRIER: barrier})
+
+
+async def _entered(migrations: Migrations, document: Document) -> SectionHolder:
+    """Start or join the holder of a section, and wait until it has entered."""
+    if (change := holder_of(migrations, document["_id"])) is None:
+        change = cast("SectionHolder", migrations.coordinators.start(BLOCK, migrations, document))
+    if change.is_new:
+        await shield(change.answer)
+    return change
+
+
+async def _enter(change: SectionHolder) -> bool:
     migrations, ns = change.context, change.ns
     await _end_others(migrations, ns)
-    if migrations.donates(ns):
-        raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being changed already")
-    change.close_section()
+    if (barrier := change.document.get(names.BARRIER)) is None:
+        await _wait_for_migration(migrations, ns)
+        change.close_section()
+    else:
+        if barrier == DROP:
+            await _wait_for_transactions(migrations, ns)
+        change.raise_barrier()
     await change.wait_for_writers(_WRITERS_SECONDS)
     return True
 
 
+async def _wait_for_transactions(migrations: Migrations, name: str) -> None:
+    """Let the transactions on the tracked collections of a drop finish, as MongoDB does."""
+    tracked = [name]
+    if "." not in name:
+        collections = migrations.storage.engine.collections(name)
+        tracked = [c.ns for c in collections if migrations.sharding.sections.is_tracked(c.ns)]
+    transactions = migrations.storage.engine.transactions
+    with transactions.block_new_use(tracked):
+        await transactions.wait_until_unused(tracked)
+
+
 async def _end_others(migrations: Migrations, ns: str) -> None:
-    """Fence any earlier DDL operation that holds the section, and wait briefly for a migration.
+    """Fence any earlier DDL operation that holds the section.
 
     The config servers run one DDL operation per namespace at a time, so an earlier one must belong
     to a former config primary.
@@ -62,11 +98,17 @@ async def _end_others(migrations: Migrations, ns: str) -> None:
         if spec["ns"] == ns and BLOCK.has(spec):
             await outcomes.fence(migrations, spec["_id"])
             await release_section(migrations, spec["_id"], ns)
+
+
+async def _wait_for_migration(migrations: Migrations, ns: str) -> None:
+    """Wait briefly for a migration. Raises ConflictingOperationInProgress (117) if it continues."""
     section = migrations.sharding.sections.closed.get(ns)
     if section is not None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_BUSY_SECONDS):
                 await section.opened.wait()
+    if migrations.donates(ns):
+        raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being changed already")
 
 
 async def _hold(change: SectionHolder) -> None:
@@ -85,6 +127,7 @@ async def _hold(change: SectionHolder) -> None:
 
 
 async def _resolve_outcome(change: SectionHolder) -> None:
+    await outcomes.wait_for_drop(change.context, change.document["_id"])
     await outcomes.fence(change.context, change.document["_id"])
     await release_section(change.context, change.document["_id"], change.ns)
 
@@ -108,8 +151,10 @@ async def _fetch_metadata(sharding: ShardingState, ns: str) -> Document:
 
 async def release_section(migrations: Migrations, identifier: Any, ns: str) -> None:
     """Apply the config server's current metadata and leave the critical section."""
-    section = migrations.sharding.sections.closed.get(ns)
+    holder = holder_of(migrations, identifier)
     if migrations.sharding.records.find(names.COORDINATORS, identifier) is None:
+        if holder is not None:
+            migrations.coordinators.abandon(holder)  # it may still be waiting to enter
         return
     reply = await _fetch_metadata(migrations.sharding, ns)
     if "." not in ns:
@@ -133,8 +178,28 @@ async def release_section(migrations: Migrations, identifier: Any, ns: str) -> N
         migrations.sharding.records.remove(unit, names.COORDINATORS, identifier)
         unit.commit()
     await engine.committed(engine.log_end)
-    if section is not None:
-        migrations.sharding.sections.open(ns, section)
+    if holder is not None:
+        holder.open_section()
+
+
+async def end_drop(migrations: Migrations, ns: str) -> None:
+    """Remove the metadata of a dropped collection, and with it the drop's write barrier."""
+    state = migrations.sharding
+    barriers = [
+        spec["_id"]
+        for spec in state.records.all(names.COORDINATORS)
+        if spec["ns"] == ns and spec.get(names.BARRIER) == DROP
+    ]
+    await state.records.write(
+        remove=[
+            *((name, ns) for name in (names.COLLECTIONS, names.DELETED, names.KEYS, names.PARTS)),
+            *((names.DELETIONS, task["_id"]) for task in state.tasks(ns)),
+            *((names.COORDINATORS, identifier) for identifier in barriers),
+        ]
+    )
+    for identifier in barriers:
+        if (holder := holder_of(migrations, identifier)) is not None:
+            holder.open_section()
 
 
 BLOCK = Kind(
@@ -142,6 +207,6 @@ BLOCK = Kind(
     "ShardsvrParticipantBlock",
     names.COORDINATORS,
     (Phase("catalogue", _hold, undo=_resolve_outcome),),
-    begin=_close,
+    begin=_enter,
     make=SectionHolder,
 )

@@ -153,22 +153,23 @@ class Acquisitions:
                 database = await self._versions.primary_version(request, ns)
                 expected[ns] = RoutingMetadata(UNSHARDED, database)
         for ns, routed in expected.items():
-            await self._versions.admit(request, ns, routed)
+            await self._versions.admit(request, ns, routed, _use_of(request, ns))
 
     def holding(self, run: Run) -> Run:
         """Wrap the handler of a read or a DDL command, so that it holds its collections."""
 
         async def held(request: Request) -> Any:
             expected = request.once(self._expected)
-            if self._state.sections.closed or request.once(self._applied) != self._applied(request):
-                self._check(expected)
+            sections, at = self._state.sections, request.once(self._applied)
+            if sections.closed or sections.barriers or at != self._applied(request):
+                self._check(request, expected)
             if request.command.kind is Kind.READ:
                 return await self._read(request, expected, run)
             if request.command.name == "createIndexes":
                 # A build may take too long for a critical section to wait for it. If its collection
                 # has moved meanwhile, it has had no effect in the new place, and is repeated there.
                 reply = await run(request)
-                self._check(expected)
+                self._check(request, expected)
                 return reply
             with self._state.sections.writing(*expected):
                 return await run(request)
@@ -190,9 +191,9 @@ class Acquisitions:
             acquisition.verify(op)
         return reply
 
-    def _check(self, expected: dict[str, RoutingMetadata]) -> None:
+    def _check(self, request: Request, expected: dict[str, RoutingMetadata]) -> None:
         for ns, routed in expected.items():
-            self._versions.check(ns, routed)
+            self._versions.check(ns, routed, _use_of(request, ns))
 
     @asynccontextmanager
     async def untracked(
@@ -205,22 +206,23 @@ class Acquisitions:
                 database = await self._versions.primary_version(request, ns)
                 expected[ns] = RoutingMetadata(UNSHARDED, database)
             if request.routed is None:  # otherwise a critical section may be waiting for it
-                await self._state.sections.wait(request, ns)
-        self._check(expected)
+                await self._state.sections.wait(request, ns, Kind.DDL)
+        self._check(request, expected)
         with self._state.sections.writing(*namespaces):
             yield
 
     def scope(self, request: Request, name: str) -> Scope:
         """Return the versions and ownership that a statement on a collection depends on."""
         routed, ns, op = request.routed, f"{request.db}.{name}", request.op
+        use = _use_of(request)
         if routed is None:
-            return Scope(self._state, self._versions, ns, None, None)
+            return Scope(self._state, self._versions, ns, None, None, use)
         if routed.sources is not None:
             routed = next((_of_row(row) for row in routed.sources if row["ns"] == ns), _UNCHECKED)
         is_sharded = routed.shard is not None and routed.shard.is_sharded
         own = self._state.ownership(ns) if is_sharded else None
         in_past = op.snapshot is not None
-        return Scope(self._state, self._versions, ns, routed, own, in_past=in_past, op=op)
+        return Scope(self._state, self._versions, ns, routed, own, use, in_past=in_past, op=op)
 
 
 def _stated(request: Request) -> dict[str, RoutingMetadata]:
@@ -240,6 +242,16 @@ def _of_row(row: Document) -> RoutingMetadata:
     return RoutingMetadata(
         None if version is None else ShardVersion.parse(version), row.get("databaseVersion")
     )
+
+
+def _use_of(request: Request, ns: str = "") -> Kind:
+    """Return whether a request reads, writes or redefines one of its collections."""
+    command = request.command
+    if command.kind is Kind.READ:
+        return Kind.WRITE if ns and ns in _outputs(request) else Kind.READ
+    if command.kind is Kind.CONTROL:  # such as the search of a write without a shard key
+        return Kind.WRITE if command.writes else Kind.READ
+    return command.kind
 
 
 def _outputs(request: Request) -> list[str]:

@@ -1,7 +1,9 @@
-"""Critical sections, which block reads and writes of a collection or database during a change.
+"""Critical sections, which block requests on a collection or database during a change.
 
-A section is "closed" while it blocks requests. Versioned requests wait before they start. The
-holder waits for multi-document writes that were already running (`wait_for_writers`).
+A section is "closed" while it blocks reads and writes, which only the commit of a change needs. A
+drop or a `movePrimary` can take long, so its section begins as a *write barrier*, which admits
+reads. Versioned requests wait before they start. The holder waits for multi-document writes that
+were already running (`wait_for_writers`).
 
 These objects exist on the primary. A secondary observes a section through its holder's document in
 the log (`ShardingState.has_logged_section`).
@@ -10,28 +12,43 @@ the log (`ShardingState.has_logged_section`).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_server.declarations.model import Kind
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
     from psdb_store.transactions.prepared import PreparedTransactions
+
+DROP: Final = "drop"
+"""A barrier that holds back the writes which a drop would destroy.
+
+It admits DDL on tracked collections. The config server orders that itself, under a lock for which
+the drop may be waiting.
+"""
+MOVE: Final = "move"
+"""The barrier of `movePrimary`. It admits writes to tracked collections, which do not move."""
+_ADMITTED_IF_TRACKED: Final = {DROP: Kind.DDL, MOVE: Kind.WRITE}
+_TRANSACTION_SECONDS: Final = 5.0
 
 
 class Section:
     """An active critical section.
 
     Attributes:
+        barrier: `DROP` or `MOVE` if the section began as a write barrier.
         opened: Set when the section ends.
         busy: The number of steps that the section's holder is running on this shard.
     """
 
-    __slots__ = ("_began", "busy", "opened")
+    __slots__ = ("_began", "barrier", "busy", "opened")
 
-    def __init__(self) -> None:
+    def __init__(self, barrier: str = "") -> None:
+        self.barrier = barrier
         self.opened = asyncio.Event()
         self.busy = 0
         self._began = asyncio.get_running_loop().time()
@@ -45,68 +62,104 @@ class Section:
 class CriticalSections:
     """The critical sections of one member.
 
+    Args:
+        is_tracked: Finds whether a collection is sharded or moved.
+
     Attributes:
-        closed: The active sections, by namespace or database name.
+        closed: The closed sections, by namespace or database name.
+        barriers: The namespace or database name of each write barrier. It may also have a closed
+            section, such as that of a migration.
         multi_writes: The number of running multi-document writes, by namespace.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, is_tracked: Callable[[str], bool]) -> None:
+        self.is_tracked = is_tracked
         self.closed: dict[str, Section] = {}
+        self.barriers: dict[Section, str] = {}
         self.multi_writes: dict[str, int] = {}
         self._idle = asyncio.Event()
 
-    def close(self, ns: str) -> Section:
-        """Enter a critical section, blocking new requests on the namespace."""
-        section = self.closed[ns] = Section()
+    def close(self, ns: str, section: Section | None = None) -> Section:
+        """Block new requests on a namespace, with a new section or with its write barrier."""
+        section = self.closed[ns] = section or Section()
         return section
+
+    def raise_barrier(self, ns: str, barrier: str) -> Section:
+        """Enter a critical section that admits reads."""
+        self.barriers[section := Section(barrier)] = ns
+        return section
+
+    def barrier_for(self, ns: str, use: Kind) -> Section | None:
+        """Return the write barrier that holds back a use of a collection, if any."""
+        for section, name in () if use is Kind.READ else self.barriers.items():
+            if _is_within(ns, name):
+                if use is not _ADMITTED_IF_TRACKED[section.barrier] or not self.is_tracked(ns):
+                    return section
+        return None
 
     def open(self, ns: str, section: Section) -> None:
         """Leave a critical section. A later section on the same namespace is unaffected."""
         if self.closed.get(ns) is section:
             del self.closed[ns]
+        self.barriers.pop(section, None)
         section.opened.set()
 
     def open_all(self) -> None:
         """Leave all critical sections on step-down. The next primary re-enters them."""
-        for section in self.closed.values():
+        for section in (*self.closed.values(), *self.barriers):
             section.opened.set()
-        self.closed = {}
+        self.closed, self.barriers = {}, {}
 
-    async def wait(self, request: Request, ns: str) -> None:
-        """Wait until neither the collection nor its database is in a critical section.
+    async def wait(self, request: Request, ns: str, use: Kind) -> None:
+        """Wait until no section of a collection or its database holds back a use of it.
 
-        A transaction that has begun raises LockTimeout (24) instead. Waiting could deadlock: the
-        section's holder may wait for a write that waits for this transaction.
+        A transaction raises LockTimeout (24) where waiting could deadlock. The holder of a closed
+        section may wait for a write that waits for a transaction which has begun here, and a drop
+        waits for the transactions on each shard.
         """
-        db = ns.partition(".")[0]
+        db, generic = ns.partition(".")[0], request.generic
         while True:
-            section = self.closed.get(ns) or self.closed.get(db)
-            if section is None:
+            closed = self.closed.get(ns) or self.closed.get(db)
+            if (section := closed or self.barrier_for(ns, use)) is None:
                 return
-            if request.generic.autocommit is not None and not request.generic.start_transaction:
-                raise MongoError(
-                    Code.LOCK_TIMEOUT,
-                    f"Unable to acquire IX lock on '{{Collection : {ns}}}': "
-                    "its ownership is changing",
-                )
+            in_transaction = generic.autocommit is not None
+            if closed and in_transaction and not generic.start_transaction:
+                raise _lock_timeout(ns, "its ownership is changing")
+            seconds = request.op.remaining_seconds()
+            gives_up = in_transaction and section.barrier == DROP
+            if gives_up:
+                seconds = min(seconds or _TRANSACTION_SECONDS, _TRANSACTION_SECONDS)
             try:
-                async with asyncio.timeout(request.op.remaining_seconds()):
+                async with asyncio.timeout(seconds):
                     await section.opened.wait()
             except TimeoutError:
                 request.op.check()
+                if gives_up:
+                    raise _lock_timeout(ns, "it is being dropped") from None
+
+    def concerns(self, section: Section, name: str, ns: str) -> bool:
+        """Return whether the section on `name` must see the end of the running work on `ns`.
+
+        A barrier ignores tracked collections. A move leaves them in place, and a drop ends their
+        writes itself.
+        """
+        return _is_within(ns, name) and not (section.barrier and self.is_tracked(ns))
 
     async def wait_for_writers(
-        self, ns: str, seconds: float, prepared: PreparedTransactions
+        self, section: Section, ns: str, seconds: float, prepared: PreparedTransactions
     ) -> None:
         """Wait for the multi-document writes and prepared transactions on a namespace to end.
 
         Otherwise they could commit after the data has been handed over. Raises LockBusy (46) on
         timeout.
         """
+        concerns = partial(self.concerns, section, ns)
         try:
             async with asyncio.timeout(seconds):
-                await prepared.settled(ns)
-                while any(ns in (name, name.partition(".")[0]) for name in list(self.multi_writes)):
+                for pending in prepared:
+                    if any(map(concerns, pending.namespaces)):
+                        await pending.ended.wait()
+                while any(map(concerns, self.multi_writes)):
                     self._idle.clear()
                     await self._idle.wait()
         except TimeoutError:
@@ -127,3 +180,14 @@ class CriticalSections:
                 if not self.multi_writes[ns]:
                     del self.multi_writes[ns]
                     self._idle.set()
+
+
+def _is_within(ns: str, name: str) -> bool:
+    """Return whether `name` is a namespace or its database."""
+    return name in (ns, ns.partition(".")[0])
+
+
+def _lock_timeout(ns: str, reason: str) -> MongoError:
+    return MongoError(
+        Code.LOCK_TIMEOUT, f"Unable to acquire IX lock on '{{Collection : {ns}}}': {reason}"
+    )

@@ -44,6 +44,8 @@ OPTIONAL: Final = (COPIES, PARTS)
 """These are created on first use, and so are not among `ALL`."""
 HAS_STRANDED: Final = "hasStranded"
 """The field in `DELETED` that keeps reads filtering after a deletion has spared some documents."""
+BARRIER: Final = "barrier"
+"""The field in `COORDINATORS` of a critical section that is not closed yet, and admits reads."""
 ALL: Final = (COLLECTIONS, DATABASES, COORDINATORS, DELETIONS, DELETED, KEYS)
 _PARSED_MAX: Final = 10_000
 

@@ -13,6 +13,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import Ranges
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.filters import Filter
+from psdb_server.declarations.model import Kind
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.placement_history import gained_ranges
 from psdb_shardsvr.sharding.shard_filter import ShardFilter
@@ -58,7 +59,7 @@ class VersionCheck(Protocol):
 
     attempts: Attempts
 
-    def check(self, ns: str, routed: RoutingMetadata) -> None: ...
+    def check(self, ns: str, routed: RoutingMetadata, use: Kind) -> None: ...
 
 
 class Scope:
@@ -69,7 +70,7 @@ class Scope:
         ownership: The shard's ownership when the statement started, or None if unsharded.
     """
 
-    __slots__ = ("_in_past", "_ns", "_op", "_state", "_versions", "ownership", "routed")
+    __slots__ = ("_in_past", "_ns", "_op", "_state", "_use", "_versions", "ownership", "routed")
 
     def __init__(
         self,
@@ -78,11 +79,13 @@ class Scope:
         ns: str,
         routed: RoutingMetadata | None,
         ownership: Ownership | None,
+        use: Kind,
         *,
         in_past: bool = False,
         op: Operation | None = None,
     ) -> None:
         self._op = op
+        self._use = use
         self._state = state
         self._versions = versions
         self._ns = ns
@@ -105,7 +108,7 @@ class Scope:
         if routed is not None and routed.attempt is not None:
             self._versions.attempts.check(routed.attempt)
         if routed is not None:
-            self._versions.check(self._ns, routed)
+            self._versions.check(self._ns, routed, self._use)
 
     def gained_ranges(self, snapshot: Any) -> Ranges | None:
         """Return the part of `ownership` that is newer than a snapshot, if any."""

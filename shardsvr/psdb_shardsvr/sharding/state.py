@@ -49,7 +49,7 @@ class ShardingState:
         self._identity = identity
         self._peers = peers
         self.log = log
-        self.sections = CriticalSections()
+        self.sections = CriticalSections(lambda ns: self.ownership(ns) is not None)
         self._tasks_at: tuple[Any, ...] = ()
         self._tasks: dict[str, list[Document]] = {}
 
@@ -106,11 +106,12 @@ class ShardingState:
         """Return whether the log shows a critical section that began by a time and has not ended.
 
         Its holder logs it before the config server can commit the change. A migration is not yet in
-        its section while it is `cloning`.
+        its section while it is `cloning`, and a write barrier admits reads.
         """
         return any(
             row["ns"] in (ns, ns.partition(".")[0])
             and row.get("phase") != "cloning"
+            and names.BARRIER not in row
             and self.records.changed_at(names.COORDINATORS, row["_id"]) <= at
             for row in self.records.all(names.COORDINATORS)
         )

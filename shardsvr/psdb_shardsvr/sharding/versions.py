@@ -15,6 +15,7 @@ from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import UNSHARDED, RoutingMetadata, ShardVersion
+from psdb_server.declarations.model import Kind
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
@@ -83,7 +84,8 @@ class ShardVersionCheck:
 
     def admits(self, request: Request, expected: dict[str, RoutingMetadata]) -> bool:
         """Return whether a request with these versions can start without `admit`."""
-        return not self._state.sections.closed and all(
+        sections = self._state.sections
+        return not (sections.closed or sections.barriers) and all(
             (self._holds(ns, routed) or self.mismatch(ns, routed) is None)
             and not self._follows_handover(request, ns)
             for ns, routed in expected.items()
@@ -101,10 +103,10 @@ class ShardVersionCheck:
         time = concern.get("atClusterTime") or concern.get("afterClusterTime")
         return time is not None and self._state.has_logged_section(ns, timestamp_to_int(time))
 
-    def check(self, ns: str, routed: RoutingMetadata) -> None:
+    def check(self, ns: str, routed: RoutingMetadata, use: Kind) -> None:
         """Raise the error of `mismatch`, if any."""
-        if not self._holds(ns, routed):
-            if (problem := self.mismatch(ns, routed)) is not None:
+        if self._state.sections.barriers or not self._holds(ns, routed):
+            if (problem := self.mismatch(ns, routed, use)) is not None:
                 raise problem
 
     def _holds(self, ns: str, routed: RoutingMetadata) -> bool:
@@ -128,11 +130,11 @@ class ShardVersionCheck:
         )
         return True
 
-    async def admit(self, request: Request, ns: str, routed: RoutingMetadata) -> None:
+    async def admit(self, request: Request, ns: str, routed: RoutingMetadata, use: Kind) -> None:
         """Wait until a request may use a collection. Raises the error of `mismatch`."""
         refreshes = 0
         while True:
-            await self._state.sections.wait(request, ns)
+            await self._state.sections.wait(request, ns, use)
             if self._follows_handover(request, ns):
                 await asyncio.sleep(_APPLY_SECONDS)
                 request.op.check()
@@ -169,13 +171,20 @@ class ShardVersionCheck:
             if self.mismatch(ns, routed) is None or not self._may_be_stale(ns, routed):
                 return
 
-    def mismatch(self, ns: str, routed: RoutingMetadata) -> MongoError | None:
-        """Return the error for a request with stale versions, or None if they match."""
-        db = ns.partition(".")[0]
+    def mismatch(
+        self, ns: str, routed: RoutingMetadata, use: Kind = Kind.READ
+    ) -> MongoError | None:
+        """Return the error for a request with stale versions, or None if they match.
+
+        A critical section that holds back this use counts as a mismatch, so that the router repeats
+        the request, which then waits in `admit`.
+        """
+        db, sections = ns.partition(".")[0], self._state.sections
+        is_held = bool(sections.barriers) and sections.barrier_for(ns, use) is not None
         if routed.shard is not None:
             own = self._state.ownership(ns)
             known = UNSHARDED if own is None else own.version
-            if not known.agrees(routed.shard) or ns in self._state.sections.closed:
+            if not known.agrees(routed.shard) or ns in sections.closed or is_held:
                 return self._stale(ns, routed.shard, known)
             if own is not None:
                 part = self._storage.engine.catalog.by_uuid.get(bytes(own.row["uuid"]))
@@ -184,7 +193,7 @@ class ShardVersionCheck:
         if routed.database is not None:
             row = self._state.database(db)
             known_version = None if row is None else row["version"]
-            if known_version != routed.database or db in self._state.sections.closed:
+            if known_version != routed.database or db in sections.closed or is_held:
                 extra: Document = {"db": db, "vReceived": routed.database}
                 if known_version is not None:
                     extra["vWanted"] = known_version
@@ -228,7 +237,7 @@ class ShardVersionCheck:
             return None
         if not self._role.is_primary:
             return None  # it forwards the request to its primary
-        await state.sections.wait(request, ns)
+        await state.sections.wait(request, ns, Kind.WRITE)
         if state.database(db) is None:
             await state.refresh(ns)
         if (row := state.database(db)) is None:

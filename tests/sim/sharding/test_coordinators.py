@@ -242,7 +242,7 @@ def test_a_change_resumes_after_a_crash(
     play(script)
 
 
-def test_a_long_drop_continues_without_its_client() -> None:
+def test_a_drop_fails_without_effect_while_its_primary_shard_is_down() -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         cluster.shard.cut_power()
@@ -250,11 +250,10 @@ def test_a_long_drop_continues_without_its_client() -> None:
         with pytest.raises(MongoError) as caught:
             await cluster.client().command(DB, {"drop": "s"})
         assert caught.value.code == Code.HOST_UNREACHABLE
-        assert "db.s is dropped, but not on all shards yet" in str(caught.value)
-        assert 19 < cluster.loop.time() - before < 25
+        assert 14 < cluster.loop.time() - before < 20
         await cluster.shard.start()
-        await until(cluster, lambda: nothing_under_way(cluster))
-        assert cluster.shard.member.engine.collection(DB, "s") is None
+        assert await nothing_under_way(cluster)
+        assert (await cluster.client().command(DB, {"count": "s"}))["n"] == 1
 
     play(script)
 

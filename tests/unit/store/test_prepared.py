@@ -92,7 +92,7 @@ def test_records_keys_and_record_ids_are_held_until_the_decision(restart: str) -
         with pytest.raises(MongoError, match="Write conflict"):
             change(other, c, 1, n=1)
         other.end()
-        engine.transactions.abort_users_of("db.c")
+        engine.transactions.abort_users_of(lambda ns: ns == "db.c")
         assert found.decided == 0
         await put(engine, c, {"_id": 10, "u": 10})  # which must not get the number of 5
         await engine.committed(

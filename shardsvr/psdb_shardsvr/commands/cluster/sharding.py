@@ -26,7 +26,7 @@ from psdb_shardsvr.migration import (
 from psdb_shardsvr.migration.donor import MOVE_RANGE
 from psdb_shardsvr.migration.orphans import delete_now, size_of_orphans
 from psdb_shardsvr.sharding import documents as names
-from psdb_shardsvr.sharding.critical_sections import Section
+from psdb_shardsvr.sharding.critical_sections import DROP, MOVE, Section
 from psdb_store.records.collection import Collection
 from psdb_world.futures import shield
 
@@ -97,6 +97,16 @@ async def block(request: Request[Member]) -> Reply:
     return {}
 
 
+async def hold_writes(request: Request[Member]) -> Reply:
+    """Raise a write barrier on a collection or database."""
+    args = request.args
+    if args["barrier"] not in (DROP, MOVE):
+        raise MongoError(Code.BAD_VALUE, f"unknown write barrier: {args['barrier']}")
+    migrations = request.node.migrations
+    await participant_block.hold_writes(migrations, args["id"], args["ns"], args["barrier"])
+    return {}
+
+
 async def unblock(request: Request[Member]) -> Reply:
     """Apply the outcome of a DDL operation and leave the critical section."""
     args, member = request.args, request.node
@@ -164,15 +174,7 @@ async def drop_part(request: Request[Member]) -> Reply:
         by = "" if await state.is_primary_shard(db) else "migration"
         await member.catalog.change(member.engine.drop_collection(collection, by))
         await member.cursors.fail(ns, dropped(collection))
-    await state.records.write(
-        remove=[
-            (names.COLLECTIONS, ns),
-            (names.DELETED, ns),
-            (names.KEYS, ns),
-            (names.PARTS, ns),
-            *((names.DELETIONS, task["_id"]) for task in state.tasks(ns)),
-        ]
-    )
+    await participant_block.end_drop(member.migrations, ns)
     return {}
 
 
@@ -434,6 +436,7 @@ COMMANDS = (
     bind("_shardsvrDropDatabasePart", drop_database_part),
     bind("_shardsvrDropPart", drop_part),
     bind("_shardsvrFindForWrite", find_for_write),
+    bind("_shardsvrHoldWrites", hold_writes),
     bind("_shardsvrMakePart", make_part),
     bind("_shardsvrMedian", median),
     bind("_shardsvrMoveRange", move_range),
