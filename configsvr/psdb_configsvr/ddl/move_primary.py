@@ -1,7 +1,8 @@
 """The `movePrimary` coordinator, which moves a database's unsharded collections to another shard.
 
-The donor holds the database's critical section while the collections are copied. One log entry
-commits the move by changing the database's primary shard. An aborted move's copies are dropped.
+The donor holds a write barrier while the collections are copied, and then also blocks reads. One
+log entry commits the move by changing the database's primary shard. An aborted move's copies are
+dropped.
 """
 
 from __future__ import annotations
@@ -12,17 +13,19 @@ from psdb_base.errors import Code, MongoError
 from psdb_configsvr.catalog import chunks, routing
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
+from psdb_configsvr.shards.barriers import raise_barrier
 from psdb_configsvr.shards.participants import (
-    block,
     check_not_fenced,
     check_registered,
     command_on,
+    enter_critical_sections,
     refresh,
     shard_row,
     unblock,
 )
 from psdb_configsvr.shards.source import Source
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
+from psdb_shardsvr.sharding.critical_sections import MOVE
 
 
 async def _needs_move(change: Coordinator[ClusterContext]) -> bool:
@@ -45,7 +48,9 @@ async def _clone(change: Coordinator[ClusterContext]) -> None:
     row = routing.database_row(cluster.store, db)
     old, target = row["primary"], shard_row(cluster.store, change.document["to"])
     await _create_sharded_collections(cluster, db, target["_id"])
-    identifier = await block(change, [old])
+    identifier = await change.new_attempt(blocked=[old])
+    if not await raise_barrier(change, old, MOVE):
+        await enter_critical_sections(change, identifier, db)
     await command_on(
         cluster,
         old,
@@ -57,6 +62,7 @@ async def _clone(change: Coordinator[ClusterContext]) -> None:
             "sharded": [collection["_id"] for collection in cluster.store.documents("collections")],
         },
     )
+    await enter_critical_sections(change, identifier, db)
     await cluster.store.ready("databases", routing.OUTCOMES)
     check_not_fenced(cluster.store, identifier)
     check_registered(cluster.store, [target["_id"]])
