@@ -58,7 +58,7 @@ class StateMachine:
             self.sessions, options.history_ms, options.history_bytes, options.pinned_bytes
         )
         self.catalog = Catalog(self.sessions, CatalogHistory(self.versions))
-        self.prepared = PreparedTransactions(self.catalog, self.sessions)
+        self.prepared = PreparedTransactions(self.catalog, self.sessions, clock.monotonic)
         self.applier = Applier(self.catalog, self.sessions, self.prepared, position)
         self.waiters = CommitWaiters()
         self.memberships: list[tuple[int, Document]] = []

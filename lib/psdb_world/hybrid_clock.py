@@ -57,6 +57,10 @@ class HybridClock:
             self._now = int_to_timestamp(self.number)
         return self._now
 
+    def monotonic(self) -> float:
+        """Return the time for durations. Cluster time stands still after a clock is set back."""
+        return self._clock.monotonic()
+
     def tick(self) -> Timestamp:
         """Issue a time greater than all times issued or observed so far."""
         self.advance(self.next())

@@ -150,7 +150,9 @@ class ReadView:
     def was_id_deleted_since(self, c: Collection, id_key: bytes) -> bool:
         """Return whether a document with this `_id` key was deleted after the view's time."""
         self.check()
-        return bool(c.tombstones) and bool(self._deleted_rids(c, id_key))
+        # A prepared transaction's deletion has an earlier time than the entry that commits it.
+        rids = self._deleted_rids(c, id_key) if c.tombstones else ()
+        return any(rid not in c.tombstones or c.tombstones[rid][0] > self.at for rid in rids)
 
     def was_key_added_since(self, c: Collection, index: Index, key: bytes) -> bool:
         """Return whether a superseded version that is newer than the view had this index key."""

@@ -17,7 +17,7 @@ manifest stores it for restarts. Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import filterfalse, repeat, takewhile
 from operator import itemgetter
@@ -115,6 +115,7 @@ class PreparedTransaction:
         decided: 0 while undecided, the commit timestamp if committed, None if aborted.
         ended: Opens when the decision has taken effect.
         is_committed: Whether it ended by committing.
+        known_since: The monotonic time at which this process learned of it.
     """
 
     def __init__(self, lsid: SessionId, number: int, at: int, writes: Writes, index: int) -> None:
@@ -127,6 +128,7 @@ class PreparedTransaction:
         self.decided: int | None = 0
         self.ended = asyncio.Event()
         self.is_committed = False
+        self.known_since = 0.0
         self.namespaces = set(map(itemgetter("ns"), writes.effects))
         self._held: list[tuple[Collection, list[int], list[tuple[str, bytes]]]] = []
 
@@ -134,6 +136,9 @@ class PreparedTransaction:
     def is_prepared(self) -> bool:
         """Always true: a write that meets its intents must wait for the decision."""
         return True
+
+    def may_commit_by(self, at: int) -> bool:
+        return self.at <= at
 
     def concerns(self, name: str) -> bool:
         """Return whether it writes to the named collection or database."""
@@ -179,7 +184,8 @@ class PreparedTransaction:
 class PreparedTransactions:
     """The prepared transactions of an engine, oldest first, as derived from the log."""
 
-    def __init__(self, catalog: Catalog, sessions: SessionTable) -> None:
+    def __init__(self, catalog: Catalog, sessions: SessionTable, now: Callable[[], float]) -> None:
+        self._now = now
         self._catalog = catalog
         self._sessions = sessions
         self.known: dict[tuple[SessionId, int], PreparedTransaction] = {}
@@ -261,6 +267,7 @@ class PreparedTransactions:
 
     def _register(self, prepared: PreparedTransaction) -> None:
         self.known[prepared.lsid, prepared.number] = prepared
+        prepared.known_since = self._now()
         prepared.acquire_intents(self._catalog)
 
     def _unregister(self, prepared: PreparedTransaction) -> None:

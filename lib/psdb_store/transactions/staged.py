@@ -27,7 +27,7 @@ from psdb_store.records.read_view import entry_of, up_to
 from psdb_store.records.record import Record
 from psdb_store.records.rows import Rows
 from psdb_store.transactions.snapshot import Snapshot
-from psdb_store.transactions.write_intents import WriteIntents, write_conflict
+from psdb_store.transactions.write_intents import IntentConflictError, WriteIntents, write_conflict
 from psdb_world.collector import release_later
 
 if TYPE_CHECKING:
@@ -178,7 +178,8 @@ class StagedCollection(Snapshot):
 
         Return the `_id` key of an insert, or else b"". Raises DuplicateKey (11000), or
         WriteConflict (112) if the conflicting write is not visible to this transaction. Each key is
-        claimed as it is checked, so pauses do no harm.
+        claimed as it is checked, so pauses do no harm. Raises IntentConflictError if the caller
+        must first wait for a prepared transaction that adds or removes the key.
         """
         c, rid, id_key = self.collection, rows.rids[at], b""
         if rows.olds:
@@ -198,7 +199,8 @@ class StagedCollection(Snapshot):
 
     def _claim_id(self, id_key: bytes, doc: Document) -> None:
         c = self.collection
-        if self.by_id(id_key) is not None:
+        if (visible := self.by_id(id_key)) is not None:
+            self._check_decided(visible.rid)
             raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)
         rid = c.ids.get(id_key)
         if rid is not None and rid not in self.records:
@@ -229,6 +231,7 @@ class StagedCollection(Snapshot):
             return True
         for _, holder in self.index_scan(index, key, key + PREFIX_END, after=None, limit=2):
             if holder != rid:
+                self._check_decided(holder)
                 return False
         for _, holder in index.scan(key, key + PREFIX_END, limit=sys.maxsize):
             if holder != rid and holder not in self.records:
@@ -305,9 +308,18 @@ class StagedCollection(Snapshot):
 
     def _acquire_key_intent(self, name: str, key: bytes) -> None:
         intent = name, key
-        if self._intents().keys.setdefault(intent, self._transaction) is not self._transaction:
-            raise write_conflict()
+        holder = self._intents().keys.setdefault(intent, self._transaction)
+        if holder is not self._transaction:
+            is_awaited = holder.may_commit_by(self.view.at)
+            raise IntentConflictError(holder) if is_awaited else write_conflict()
         self._keys[intent] = None
+
+    def _check_decided(self, rid: int) -> None:
+        """Raise IntentConflictError if a record's visible version depends on a decision."""
+        intents = self.collection.intents
+        holder = None if intents is None else intents.records.get(rid)
+        if holder is not None and holder.may_commit_by(self.view.at):
+            raise IntentConflictError(holder)
 
     def release(self) -> None:
         """Release all write intents."""

@@ -122,6 +122,10 @@ class Transaction(RowWriter):
         self._intermediate, self._settled = IntermediateVersions(), 0
         self._stubbed: dict[Collection, object] = {}  # the `_needed_keys` that its stubs have
 
+    def may_commit_by(self, _at: int, /) -> bool:
+        """Return False: its commit is later than every existing snapshot."""
+        return False
+
     def check(self) -> None:
         """Raise NoSuchTransaction (251) if it has ended, which can happen at any `await`."""
         if not self.is_open:

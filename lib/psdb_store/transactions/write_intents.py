@@ -38,6 +38,9 @@ class IntentHolder(Protocol):
     def is_prepared(self) -> bool:
         """Whether it is prepared, in which case `end` does nothing."""
 
+    def may_commit_by(self, at: int, /) -> bool:
+        """Return whether it is prepared, and its commit could belong to a snapshot at that time."""
+
     def end(self) -> None:
         """Abort the transaction, so that its client retries it."""
 

@@ -89,8 +89,7 @@ def of_locks(
         )
         remedy = f"End it in its application, or wait for its limit of {oldest.lifetime_seconds} s"
         yield Finding(Kind.IDLE_TRANSACTION, host, cause, remedy)
-    now = max(clock.now_ms() // 1000, engine.state.last_time.time)
-    if any(now - (one.at >> 32) > _HELD_SECONDS for one in engine.state.prepared):
+    if any(one.known_since < before for one in engine.state.prepared):
         cause = "a prepared transaction has no decision, and blocks access to its documents"
         remedy = "Restore the primaries of the other shards, and the network paths to them"
         yield Finding(Kind.UNDECIDED_TRANSACTION, host, cause, remedy)

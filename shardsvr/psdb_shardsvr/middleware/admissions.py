@@ -28,7 +28,7 @@ from psdb_shardsvr.middleware.local_database import LocalDatabase
 from psdb_shardsvr.migration.departure import finish_before_use
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
-from psdb_shardsvr.transactions.prepare_conflicts import decided, results_decided
+from psdb_shardsvr.transactions.prepare_conflicts import decided
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 
 if TYPE_CHECKING:
@@ -138,7 +138,7 @@ class Admissions:
         elif committed and self._storage.engine.versions.committed_time < after:
             await self._storage.engine.committed(self._storage.engine.log_end)
         if request.generic.autocommit is None:  # a transaction waits at its snapshot's time
-            await decided(self._storage.engine, request, timestamp_to_int(after))
+            await self._wait_for_prepared(request, timestamp_to_int(after))
 
     async def _fetch_time(self) -> None:
         """Adopt the primary's cluster time, because the client's has an unknown signature."""
@@ -156,8 +156,11 @@ class Admissions:
     def prepare_conflicts(self, request: Request[Any]) -> Awaitable[None] | None:
         engine = self._storage.engine
         if request.generic.read_concern.get("level") == "linearizable" and engine.state.prepared:
-            return results_decided(engine, request.node.contexts, request)
+            return self._wait_for_prepared(request, engine.state.last_at)
         return None
+
+    async def _wait_for_prepared(self, request: Request, at: int) -> None:
+        await decided(self._storage.engine, request, at)
 
     def profiling(self, request: Request) -> None:
         profiler, op = self._profiler, request.op

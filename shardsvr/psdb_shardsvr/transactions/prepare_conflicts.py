@@ -8,7 +8,10 @@ order on the second. An operation therefore waits as follows:
 |---|---|
 | Plain read | None. As in MongoDB, it may see a part of a commit. |
 | Write, `linearizable` read | Have an old or a new version that its filter could match |
-| Read at or after a time, transaction | Were prepared by that time, and write its collections |
+| Read at or after a time, transaction | Have such a version, and were prepared by that time |
+
+The filters are those of the request's read set (`read_sets`). A write also waits when it claims a
+unique key that a prepared transaction adds or removes.
 
 A transaction that is prepared after an operation has arrived cannot have been seen by its client.
 It is not awaited, so a stream of transactions starves no write.
@@ -16,25 +19,22 @@ It is not awaited, so a stream of transactions starves no write.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterable, Iterator
 
 from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.context import Env
-from psdb_query.filters import Filter, compile_filter, tree
+from psdb_query.filters import Filter, tree
 from psdb_query.filters.filter import conjuncts
-from psdb_query.stages.namespaces import foreign_names
-from psdb_server.auth.grants import Access
-from psdb_server.auth.targets import targets_of
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
-from psdb_server.query_contexts import QueryContexts
+from psdb_shardsvr.transactions.read_sets import Selection, read_set
 from psdb_shardsvr.transactions.waiting import wait_for
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+from psdb_store.transactions.prepared import PreparedTransaction
 from psdb_store.transactions.prepared_versions import PreparedVersions
 from psdb_store.transactions.write_intents import IntentHolder
 
@@ -99,41 +99,36 @@ async def matches_decided(op: Operation, collection: Collection, filter_: Filter
 
 
 @pausable
-async def results_decided(engine: Engine, contexts: QueryContexts, request: Request) -> None:
-    """Wait for the transactions that could change the result of a `linearizable` read."""
-    args, is_plain = request.args, _concerned(engine, request) is not None
-    collection = engine.collection(request.db, request.target) if is_plain else None
-    first: Any = next(iter(args.get("pipeline", ())), {})
-    spec = args.get("filter") or args.get("query") or (type(first) is dict and first.get("$match"))
-    joins = foreign_names(args.get("pipeline", []), request.db)  # perhaps its own collection
-    if collection is None or type(spec) is not dict or joins:
-        await decided(engine, request, engine.state.last_at)
-    elif has_prepared(collection):
-        collation = args.get("collation") or collection.options.get("collation")
-        context, env = contexts.of(request).open(collation)
-        await matches_decided(request.op, collection, compile_filter(spec, context), env)
-
-
 async def decided(engine: Engine, request: Request, at: int) -> int:
-    """Wait for the transactions that were prepared by a time. Return their latest commit time."""
-    prepared, latest = engine.state.prepared, 0
-    name = _concerned(engine, request) if len(prepared) else None
-    for pending in prepared:
-        if pending.at <= at and (name is None or pending.concerns(name)):
-            await wait_for(request.op, pending.ended)
-            latest = max(latest, pending.decided or 0)
-    return latest
+    """Wait for the transactions that were prepared by a time, and concern a request's read set.
+
+    Return the latest commit time that is known of any transaction that was prepared by then.
+    """
+    prepared = {one: None for one in engine.state.prepared if one.at <= at}
+    if not prepared:
+        return 0
+    written = {ns for one in prepared for ns in one.namespaces}
+    for selection in read_set(request, written):
+        for holder in _conflicts_of(engine, selection, prepared):
+            if holder in prepared:
+                await wait_for(request.op, holder.ended)
+    return max(one.decided or 0 for one in prepared)
 
 
-def _concerned(engine: Engine, request: Request) -> str | None:
-    """Return the namespace that a command reads, or None if it may read others."""
-    target: Any = request.target
-    if type(target) is not str:
-        return None
-    read = {(db, name) for db, name, access in targets_of(request) if access is Access.READ}
-    if read - {(request.db, target)}:
-        return None
-    collection = engine.collection(request.db, target)
-    if collection is not None and collection.is_view:
-        return None
-    return f"{request.db}.{target}"
+@pausable
+def _conflicts_of(
+    engine: Engine, selection: Selection, prepared: Iterable[PreparedTransaction]
+) -> Iterable[IntentHolder]:
+    def stored(ns: str) -> Collection | None:
+        db, _, name = ns.partition(".")
+        return engine.collection(db, name)
+
+    if selection.matching is not None and (collection := stored(selection.ns)) is not None:
+        return conflicts(collection, *selection.matching)
+    return [
+        one
+        for one in prepared
+        for ns in one.namespaces
+        if selection.ns in (ns, ns.partition(".")[0])
+        and (selection.has_documents or stored(ns) is None)
+    ]

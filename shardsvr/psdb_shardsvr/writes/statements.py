@@ -196,7 +196,7 @@ class Statement(Struct):
 
     @pausable
     async def wait_for_prepared(self) -> None:
-        """Wait for prepared versions that it could match. A transaction has waited for all."""
+        """Wait for prepared versions that it could match. A transaction has done so already."""
         c = self.collection
         if c is not None and has_prepared(c) and not self.command.in_transaction:
             await matches_decided(self.command.op, c, self.compiler.filter(self.spec), self.env)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import ExitStack
+from types import MappingProxyType
 
 from msgspec.structs import replace
 
@@ -64,7 +65,12 @@ class Deployment:
     Attributes:
         sets: The machines of each replica set. The first is the primary until a fault.
         operator: The session that loads the data and makes the change.
+        keys: The keys with which the servers authenticate to each other.
+        options: The configuration that all servers have.
     """
+
+    keys = ()
+    options = MappingProxyType({})
 
     def __init__(self):
         self.loop = SimLoop(1)
@@ -75,6 +81,15 @@ class Deployment:
 
     def run(self, work):
         return self.loop.run_until_complete(work)
+
+    def primary(self, name):
+        return next(node for node in self.sets[name] if node.node and node.member.is_primary)
+
+    async def until_prepared(self, name):
+        """Return as soon as a shard has prepared a transaction, and so before its decision."""
+        while not self.primary(name).member.engine.state.prepared:
+            self.fabric.sent.clear()
+            await self.fabric.sent.wait()
 
     def connect(self, name, machine):
         return SimClient(self.fabric.network(name), (machine, PORT), name, timeout_seconds=600)
@@ -104,7 +119,7 @@ class Deployment:
 
     async def _start_node(self, name, make):
         machine = SimMachine(self.loop, self.fabric, name, 1)
-        machine.disk.delay_seconds = 0.0002
+        machine.disk.delay_seconds, machine.keys = 0.0002, self.keys
         node = SimNode(
             machine, PORT, lambda world: make(replace(world, scripts=lambda: self._scripts))
         )
@@ -113,7 +128,7 @@ class Deployment:
 
     async def _start_set(self, name, size):
         """Start a replica set, and return its connection string."""
-        options = {"replication": {"replSetName": name}, "setParameter": PARAMETERS}
+        options = {"replication": {"replSetName": name}, "setParameter": PARAMETERS, **self.options}
 
         def make(world):
             if name == CONFIG:
@@ -172,16 +187,15 @@ class Cluster(Deployment):
             def connect(host):
                 return connect_over_network(world, host)
 
-            options = {"sharding": {"configDB": config}}
+            options = {"sharding": {"configDB": config}, **self.options}
             return Router(world, ROUTER_COMMANDS, options, connect(config), connect)
 
-        for name in ROUTERS:
-            await self._start_node(name, router)
+        self.routers = {name: await self._start_node(name, router) for name in ROUTERS}
         for name in SHARDS:
             host = await self._start_set(name, members)
             await self.operator.call(placement(addShard=host, name=name))
-        for step in (placement(balancerStop=1), *initial_steps(layout)):
-            await self.operator.call(step)
+        await self.operator.call(placement(balancerStop=1))
+        await self._load(layout)
         for name in ROUTERS:
             driver = self.driver("reader", name)
             for collection in (MAIN, OTHER, MISSING, "view", "otherView", "joinView"):
@@ -190,3 +204,7 @@ class Cluster(Deployment):
             await driver.result_of(Transaction((Step({"find": "audit"}, SECOND_DB),), "snapshot"))
         await self.driver("reader", NEW).call(placement(flushRouterConfig=1))
         await asyncio.sleep(2.5)  # until all members vote, and the routers know the secondaries
+
+    async def _load(self, layout):
+        for step in initial_steps(layout):
+            await self.operator.call(step)

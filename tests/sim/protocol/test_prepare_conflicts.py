@@ -99,6 +99,129 @@ async def test_plain_reads_and_other_documents_do_not_wait(cluster):
     assert (await task)["nModified"] == 1
 
 
+def aggregate(name, *stages):
+    return {"aggregate": name, "pipeline": list(stages), "cursor": {}}
+
+
+def joining(name):
+    return {"$lookup": {"from": name, "localField": "k", "foreignField": "k", "as": "joined"}}
+
+
+def bulk_update(query):
+    operation = {"update": 0, "filter": query, "updateMods": {"$set": {"n": 7}}}
+    return {"db": "admin", "bulkWrite": 1, "ops": [operation], "nsInfo": [{"ns": "e.u"}]}
+
+
+@asynccontextmanager
+async def undecided(cluster):
+    """Like `half_committed`, for the unsharded collection `e.u` on `B`, which has views."""
+    await cluster.admin(enableSharding="e", primaryShard=B)
+    run = partial(cluster.reply, "e")
+    await run(createIndexes="u", indexes=[{"key": {"k": 1}, "name": "k", "unique": True}])
+    await run(insert="u", documents=numbered([101, 102, 103], n=0, s="a"))
+    await run(insert="other", documents=numbered([103, 110]))
+    await run(create="view", viewOn="u", pipeline=[{"$set": {"m": "$n"}}])
+    await run(create="otherView", viewOn="other", pipeline=[joining("other")])
+    await run(create="joinView", viewOn="other", pipeline=[joining("view")])
+    await cluster.data(create="c")
+    await cluster.data(find="c", readConcern={"level": "snapshot"})
+    await run(find="u", readConcern={"level": "snapshot"})
+    transaction = Transaction(cluster)
+    await transaction.run(insert="c", documents=numbered([1]))
+    await transaction.run("e", insert="u", documents=numbered([110], n=0, s="b"))
+    await transaction.run("e", **update({"k": 101}, {"n": 1}, "u"))
+    await transaction.run("e", delete="u", deletes=[{"q": {"k": 102}, "limit": 1}])
+    async with held(
+        cluster, cluster.primary(B), "_shardsvrDecideTransaction", transaction.commit()
+    ):
+        await cluster.until(lambda: cluster.part(A).count)
+        yield
+
+
+async def run_in(cluster, context, db="e", **command):
+    """Run a command for a client that has seen the commit on `A`."""
+    client = client_of(cluster)
+    seen = await client.command(DB, {"find": "c"})
+    concern = {"level": context, "afterClusterTime": seen["operationTime"]}
+    if context == "transaction":
+        transaction = Transaction(cluster, client=client)
+        await transaction.run(find="c")
+        reply = await transaction.run(db, **command)
+        await transaction.run("admin", abortTransaction=1)
+        return reply
+    concern = LINEARIZABLE["readConcern"] if context == "linearizable" else concern
+    return await cluster.reply(db, client, **command, readConcern=concern)
+
+
+def outcome(reply):
+    if "writeErrors" in reply or not reply["ok"]:
+        return reply.get("writeErrors", [reply])[0]["codeName" if "codeName" in reply else "code"]
+    if "nModified" in reply or "n" in reply:
+        return reply.get("nModified", reply.get("n"))
+    return reply["values"] if "values" in reply else [r["k"] for r in reply["cursor"]["firstBatch"]]
+
+
+CASE_BLIND = {"collation": {"locale": "en", "strength": 1}}
+JOINED = {"$match": {"joined.k": 110}}
+READS = {  # the result, and whether it depends on the decision
+    "another document": ({"find": "u", "filter": {"k": 103}}, [103], False),
+    "an inserted one": ({"find": "u", "filter": {"k": 110}}, [110], True),
+    "a deleted one": ({"find": "u", "filter": {"k": 102}}, [], True),
+    "a new version": ({"distinct": "u", "key": "k", "query": {"n": 1}}, [101], True),
+    "no version": ({"distinct": "u", "key": "k", "query": {"n": 2}}, [], False),
+    "by a collation": ({"find": "u", "filter": {"s": "B"}, **CASE_BLIND}, [110], True),
+    "all": (aggregate("u", {"$sort": {"k": 1}}), [101, 103, 110], True),
+    "after a sort": (aggregate("u", {"$sort": {"k": 1}}, {"$match": {"k": 103}}), [103], False),
+    "a view": ({"find": "view", "filter": {"k": 103}}, [103], False),
+    "a view's new field": ({"find": "view", "filter": {"m": 1}}, [101], True),
+    "another join": (aggregate("u", {"$match": {"k": 103}}, joining("other")), [103], False),
+    "another view": ({"find": "otherView"}, [103, 110], False),
+    "a join": (aggregate("other", joining("u"), JOINED), [110], True),
+    "a joining view": (aggregate("joinView", JOINED), [110], True),
+    "a union": (aggregate("u", {"$match": {"k": 0}}, {"$unionWith": "u"}), [101, 103, 110], True),
+}
+WRITES = {
+    "another document": (update({"k": 103}, {"n": 7}, "u"), 1, False),
+    "an inserted one": (update({"k": 110}, {"n": 7}, "u"), 1, True),
+    "in bulk, another": (bulk_update({"k": 103}), 1, False),
+    "in bulk": (bulk_update({"k": 110}), 1, True),
+    "a new key": ({"insert": "u", "documents": numbered([120])}, 1, False),
+    "an inserted _id": ({"insert": "u", "documents": [{"_id": 110}]}, 11000, True),
+    "an inserted key": (update({"k": 103}, {"k": 110}, "u"), 11000, True),
+    "a deleted key": ({"insert": "u", "documents": [{"k": 102}]}, 1, True),
+    "a deleted _id": ({"insert": "u", "documents": [{"_id": 102}]}, 1, True),
+}
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("context", ["transaction", "snapshot", "majority", "linearizable"])
+@scripted
+async def test_a_request_waits_exactly_if_its_result_depends_on_the_decision(cluster, context):
+    cases = {**READS}
+    if context == "transaction":
+        del cases["a union"]  # which a transaction refuses
+    async with undecided(cluster):
+        tasks = {
+            name: asyncio.ensure_future(run_in(cluster, context, **command))
+            for name, (command, _, _) in cases.items()
+        }
+        await asyncio.wait(tasks.values(), timeout=2)
+        waiting = {name: not task.done() for name, task in tasks.items()}
+    found = {name: (outcome(await task), waiting[name]) for name, task in tasks.items()}
+    assert found == {name: row[1:] for name, row in cases.items()}
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("case", WRITES)
+@scripted
+async def test_a_transaction_writes_beside_a_prepared_one(cluster, case):
+    command, expected, waits = WRITES[case]
+    async with undecided(cluster):
+        task = asyncio.ensure_future(run_in(cluster, "transaction", **command))
+        assert await is_waiting(task) == waits
+    assert outcome(await task) == expected
+
+
 @pytest.mark.sweep
 @pytest.mark.parametrize("kind", ["update", "$merge", "transaction"])
 @scripted

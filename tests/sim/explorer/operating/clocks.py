@@ -67,6 +67,8 @@ class WrongClock(NamedTuple):
                 assert named or abs(skew_ms) < SKEWS_MS["+8h"]
             async with checking("the cluster time"):
                 assert self.role in site.sets or after.time <= true_ms() / 1000
+        async with checking("the status of an undecided transaction"):
+            await _check_undecided(site, application)
         async with checking("a restore"):
             await _check_restores(site, ends, start, marks, may_refuse=self.role in site.sets)
         await application.check_stream()
@@ -91,6 +93,18 @@ async def _jump(site, node, skew_ms):
     node.machine.clock.skew_ms = skew_ms
     await site.catalog("shards")  # a retryable read replaces a connection that a restart has closed
     await site.admin(enableSharding=f"at{abs(skew_ms)}")
+
+
+async def _check_undecided(site, application):
+    """Its age must not be taken from the cluster time, which may now be ahead of every clock."""
+    commit = asyncio.ensure_future(application.transact(partial(asyncio.sleep, 0)))
+    await site.until_prepared(B)
+    site.fabric.cut(site.primary(A).name, site.primary(B).name)
+    await asyncio.sleep(IDLE_SECONDS)
+    reply = await site.admin(psdbHealth=1)
+    site.fabric.heal()
+    await commit
+    assert "undecidedTransaction" in {row["kind"] for row in reply["findings"]}
 
 
 def _engines(site):

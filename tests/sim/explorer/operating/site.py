@@ -21,11 +21,9 @@ class Site(Cluster):
         self.spare_host = self.run(self._start_set(SPARE, members))
         self.run(self._prepare(has_one_shard))
 
-    async def _start_node(self, name, make):
-        node = await super()._start_node(name, make)
-        if name == CURRENT:
-            self.router = node
-        return node
+    @property
+    def router(self):
+        return self.routers[CURRENT]
 
     async def _prepare(self, has_one_shard):
         expiry = {"preAndPostImages": {"expireAfterSeconds": 5}}
@@ -33,9 +31,6 @@ class Site(Cluster):
         for name in (C, B) if has_one_shard else ():
             await self.remove(name)
         await asyncio.sleep(2)
-
-    def primary(self, name):
-        return next(node for node in self.sets[name] if node.node and node.member.is_primary)
 
     def direct(self, name):
         return self.driver("direct", self.primary(name).name, "plain")
