@@ -356,6 +356,7 @@ class CatalogChanges:
         specs: list[Document],
         progress: builds.Progress = None,
         waiting: WaitContext = nullcontext,
+        by: str = "",
     ) -> list[Index]:
         """Build indexes in one scan, without blocking writes, then commit them together.
 
@@ -379,7 +380,7 @@ class CatalogChanges:
             index.ref_count += 1
         try:
             if new:
-                await self._build(c, ns, new, progress, waiting)
+                await self._build(c, ns, new, progress, waiting, by)
         except MongoError:
             for index in existing:
                 with waiting():
@@ -413,6 +414,7 @@ class CatalogChanges:
         indexes: list[Index],
         progress: builds.Progress,
         waiting: WaitContext,
+        by: str,
     ) -> None:
         try:
             with self._index_build_context(c):
@@ -422,7 +424,7 @@ class CatalogChanges:
             with waiting():
                 async with self._exclusive(ns):
                     builds.check_not_aborted(c, indexes)
-                    await self._finish_indexes(c, indexes)
+                    await self._finish_indexes(c, indexes, by)
         finally:
             for index in indexes:
                 builds.abandon(c, index)
@@ -440,7 +442,7 @@ class CatalogChanges:
             context = f"Index build failed: {build}: Collection {c.ns} ( {collection_uuid} )"
             raise error.with_context(context) from error
 
-    async def _finish_indexes(self, c: Collection, indexes: list[Index]) -> None:
+    async def _finish_indexes(self, c: Collection, indexes: list[Index], by: str) -> None:
         """Verify the finished indexes and log them, with writers blocked until the last commits."""
         known = [other.spec for other in c.indexes.values()]
         for index in indexes:
@@ -449,10 +451,10 @@ class CatalogChanges:
             with self._index_build_context(c):
                 builds.check_finished(c, index)
         for index in indexes[:-1]:
-            self._append_index(c, index, _WriterBlock([]))
-        await self._committed(self._append_index(c, indexes[-1], _WriterBlock([c])))
+            self._append_index(c, index, _WriterBlock([]), by)
+        await self._committed(self._append_index(c, indexes[-1], _WriterBlock([c]), by))
 
-    def _append_index(self, c: Collection, index: Index, block: _WriterBlock) -> int:
+    def _append_index(self, c: Collection, index: Index, block: _WriterBlock, by: str) -> int:
         def attach() -> None:
             # Applying the change attached an empty index, as on a secondary. Replace it with the
             # built one.
@@ -464,7 +466,7 @@ class CatalogChanges:
         if c.count:
             change["built"] = True
             self._clock.tick()  # the oplog shows the build's start just before its commit
-        return self._append([(c, change)], block, attach)
+        return self._append([(c, change)], block, attach, by)
 
     async def drop_index(self, c: Collection, ns: str, name: str, by: str) -> None:
         """Drop an index, or abort its build.

@@ -465,9 +465,10 @@ class Engine:
         specs: list[Document],
         progress: Progress = None,
         waiting: catalog_changes.WaitContext = nullcontext,
+        by: str = "",
     ) -> Coroutine[Any, Any, list[Index]]:
         """Build indexes without blocking writes; see `CatalogChanges.create_indexes`."""
-        return self._changes.create_indexes(c, c.ns, specs, progress, waiting)
+        return self._changes.create_indexes(c, c.ns, specs, progress, waiting, by)
 
     def drop_index(self, c: Collection, name: str, by: str = "") -> Change:
         """Drop an index. A build in progress fails with IndexBuildAborted (276)."""

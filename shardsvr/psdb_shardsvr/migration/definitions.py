@@ -120,7 +120,7 @@ async def _add_indexes(
 ) -> None:
     if missing := [spec for spec in indexes if spec["name"] not in collection.indexes]:
         await migrations.catalog.change(
-            migrations.storage.engine.create_indexes(collection, missing)
+            migrations.storage.engine.create_indexes(collection, missing, by="migration")
         )
 
 

@@ -107,10 +107,14 @@ def watch(on, **options):
 
 
 def _events(reply):
-    """Return the events of each document in their order, up to the request's last write."""
+    """Return the events of each document and index in order, up to the request's last write."""
     rows = []
     for event in reply["rows"]:
-        if key := event.get("documentKey"):
+        if event["operationType"] in ("createIndexes", "dropIndexes", "modify"):
+            specs = event["operationDescription"].get("indexes", [{"name": "options"}])
+            names = [spec["name"] for spec in specs if spec["name"] not in SHARD_KEY_INDEXES]
+            rows += [{"_id": name, "operationType": event["operationType"]} for name in names]
+        elif key := event.get("documentKey"):
             fields = {name: event.get(name) for name in ("operationType", "ns", "fullDocument")}
             rows.append({"_id": key["_id"], **fields})
             if key["_id"] == LAST_EVENT:
@@ -188,7 +192,7 @@ READS = {
     "filemd5": request(
         command(filemd5=1, root="fs"), setup=(_FILE, index("fs.chunks", "files_id", "n"))
     ),
-    "watch": watch(MAIN, fullDocument="updateLookup"),
+    "watch": watch(MAIN, fullDocument="updateLookup", showExpandedEvents=True),
     "watch-database": watch(1),
 }
 JOINS = {
@@ -262,6 +266,7 @@ DEFINITIONS = {
     "create": request(command(create=MISSING, validator={"v": 1})),
     "create-existing": request(command(create=MAIN, validator={"k": {"$gte": 0}})),
     "createIndexes": request(index(MAIN, "v")),
+    "createIndexes-existing": request(index(MAIN, "spare")),
     "createIndexes-unique": request(
         index(MAIN, "j", "v", unique=True), refusals=(Code.CANNOT_CREATE_INDEX,)
     ),
