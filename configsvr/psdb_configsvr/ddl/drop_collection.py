@@ -14,6 +14,7 @@ from psdb_configsvr.catalog.zones import with_chunks
 from psdb_configsvr.shards.barriers import prepare_drop
 from psdb_configsvr.shards.participants import command_on
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
+from psdb_shardsvr.sharding import critical_sections
 
 
 async def _remove_from_catalog(change: Coordinator[ClusterContext]) -> bool:
@@ -73,5 +74,6 @@ DROP = Kind(
     locks=own_lock,
     releases_locks=True,
     late="is dropped, but not on all shards yet",
+    barrier=critical_sections.DROP,
     destroys=True,
 )

@@ -34,6 +34,7 @@ from psdb_configsvr.shards.participants import (
 )
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
+from psdb_shardsvr.sharding import critical_sections
 
 
 async def _begin(change: Coordinator[ClusterContext]) -> bool:
@@ -132,5 +133,6 @@ DROP_DATABASE = Kind(
     begin=_begin,
     locks=own_lock,
     late="is dropped, but not on all shards yet",
+    barrier=critical_sections.DROP,
     destroys=True,
 )

@@ -49,7 +49,7 @@ async def _clone(change: Coordinator[ClusterContext]) -> None:
     old, target = row["primary"], shard_row(cluster.store, change.document["to"])
     await _create_sharded_collections(cluster, db, target["_id"])
     identifier = await change.new_attempt(blocked=[old])
-    if not await raise_barrier(change, old, MOVE):
+    if not await raise_barrier(change, old):
         await enter_critical_sections(change, identifier, db)
     await command_on(
         cluster,
@@ -132,4 +132,5 @@ MOVE_PRIMARY = Kind(
     (Phase("clone", _clone, undo=_rollback, attempts=4), Phase("release", _release)),
     begin=_needs_move,
     locks=own_lock,
+    barrier=MOVE,
 )

@@ -29,18 +29,15 @@ from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.shards.participants import command_on, unblock
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.coordination.coordinator import Coordinator
-from psdb_shardsvr.sharding.critical_sections import DROP
 
-_DROPS: Final = ("drop", "dropDatabase")
-_OF_DATABASES: Final = ("dropDatabase", "movePrimary")
 _PRIMARY_SHARD_SECONDS: Final = 15.0
 """How long a drop waits for its primary shard. MongoDB's router then fails too."""
 _PAUSE_SECONDS: Final = 0.2
 
 
-async def raise_barrier(change: Coordinator[ClusterContext], shard: str, barrier: str) -> bool:
+async def raise_barrier(change: Coordinator[ClusterContext], shard: str) -> bool:
     """Raise the latest attempt's barrier on a shard. Return False if it runs 0.8.0 or earlier."""
-    fields = {"id": change.document["attempt"], "ns": change.ns, "barrier": barrier}
+    fields = {"id": change.document["attempt"], "ns": change.ns, "barrier": change.kind.barrier}
     try:
         await command_on(change.context, shard, {"_shardsvrHoldWrites": 1, **fields})
     except MongoError as error:
@@ -82,7 +79,7 @@ async def _insist(change: Coordinator[ClusterContext], shard: str, seconds: floa
     end = store.world.clock.monotonic() + seconds
     while store.find("shards", shard) is not None:
         try:
-            await raise_barrier(change, shard, DROP)
+            await raise_barrier(change, shard)
         except MongoError as error:
             if error.code != Code.LOCK_BUSY and store.world.clock.monotonic() >= end:
                 raise
@@ -91,25 +88,29 @@ async def _insist(change: Coordinator[ClusterContext], shard: str, seconds: floa
             return
 
 
-def _has_barriers(change: Coordinator[Any], kinds: tuple[str, ...] = _DROPS) -> bool:
-    return change.kind.name in kinds and "attempt" in change.document
+def _has_barriers(change: Coordinator[Any]) -> bool:
+    return bool(change.kind.barrier) and "attempt" in change.document
+
+
+def _is_dropping(change: Coordinator[Any]) -> bool:
+    return change.kind.destroys and _has_barriers(change)
 
 
 def is_being_dropped(cluster: ClusterContext, ns: str) -> bool:
     """Return whether a drop of a collection or of its database has chosen its barriers."""
     names = ns, ns.partition(".")[0]
-    return any(one.ns in names and _has_barriers(one) for one in cluster.coordinators.running)
+    return any(one.ns in names and _is_dropping(one) for one in cluster.coordinators.running)
 
 
 async def wait_for_end(cluster: ClusterContext, op: Operation, attempt: Binary) -> None:
     """Wait for the drop whose barriers have an id, if there is one."""
-    await _wait(cluster, op, lambda one: _has_barriers(one) and one.document["attempt"] == attempt)
+    await _wait(cluster, op, lambda one: _is_dropping(one) and one.document["attempt"] == attempt)
 
 
 async def wait_for_database(cluster: ClusterContext, op: Operation, ns: str) -> None:
     """Wait for a drop or move of a collection's database, before a change of that collection."""
     db = ns.partition(".")[0]
-    await _wait(cluster, op, lambda one: one.ns == db and _has_barriers(one, _OF_DATABASES))
+    await _wait(cluster, op, lambda one: one.ns == db and _has_barriers(one))
 
 
 async def _wait(

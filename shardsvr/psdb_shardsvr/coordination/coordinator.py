@@ -404,7 +404,8 @@ class Kind(Struct, frozen=True):
         releases_locks: The locks are released while the operation waits for an unreachable shard.
         late: The error message for a client that has waited too long. If empty, clients keep
             waiting.
-        destroys: It may drop documents, so it does not begin after its client has left.
+        barrier: The kind of write barrier that it raises on shards, if any.
+        destroys: It drops documents, so it does not begin after its client has left.
         make: The `Coordinator` class to instantiate.
     """
 
@@ -416,6 +417,7 @@ class Kind(Struct, frozen=True):
     locks: Callable[[Document], tuple[str, ...]] = lambda _document: ()
     releases_locks: bool = False
     late: str = ""
+    barrier: str = ""
     destroys: bool = False
     make: type[Coordinator[Any]] = Coordinator
 
