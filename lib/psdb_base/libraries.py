@@ -9,14 +9,15 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Final
 
 __all__ = [
-    "bson", "cramjam", "difflib", "google_crc32c", "metadata", "msvcrt", "olefile", "psutil",
-    "pymongo", "python_calamine", "readline", "regex", "saslprep", "setproctitle", "termios",
-    "tqdm", "x509", "xlsxwriter", "yaml", "zstandard",
+    "bson", "cramjam", "difflib", "fcntl", "google_crc32c", "metadata", "msvcrt", "olefile",
+    "psutil", "pymongo", "python_calamine", "readline", "regex", "saslprep", "setproctitle",
+    "termios", "tqdm", "x509", "xlsxwriter", "yaml", "zstandard",
 ]  # fmt: skip
 _PACKAGES: Final = {"metadata": "importlib.", "saslprep": "pymongo.", "x509": "cryptography."}
 
 if TYPE_CHECKING:
     import difflib
+    import fcntl
     import msvcrt
     import readline
     import termios

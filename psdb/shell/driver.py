@@ -7,6 +7,7 @@ a connection and a session, a database name and a read preference.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from itertools import count
 from typing import Any, Final, TypeAlias
@@ -36,6 +37,13 @@ _FIRST_BATCH_DOCUMENTS: Final = 101
 _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 1024 * 1024
 """With `_BATCH_DOCUMENTS`, this bounds the memory that iterating over a cursor takes."""
+_ONLY_IN_MONGOSH: Final = re.compile(
+    r"^mongodb\+srv://|(?<=[?&])(?:autoSelectFamily\w*|bsonRegExp|checkKeys|enableUtf8Validation"
+    r"|family|forceServerObjectId|ignoreUndefined|j|keepAliveInitialDelay|monitorCommands|noDelay"
+    r"|promote\w+|proxy\w+|raw|serializeFunctions|useBigInt64|useNewUrlParser|useUnifiedTopology)=",
+    re.IGNORECASE,
+)
+"""The scheme and the options that only Node's driver has. Other faults of an address fail there."""
 
 
 class Driver:
@@ -66,10 +74,9 @@ class Driver:
             if self._connections[0].addresses not in (["127.0.0.1:27017"], ["localhost:27017"]):
                 raise UnsupportedError("give the address of the server, or use db.getMongo()")
             address = f"127.0.0.1/{address or ''}"
-        try:
-            addresses = addresses_of(address)
-        except ValueError as error:  # mongosh has more schemes and options
-            raise UnsupportedError(str(error)) from None
+        if found := _ONLY_IN_MONGOSH.search(address):
+            raise UnsupportedError(f"psdb shell does not support {found[0]} in an address")
+        addresses = addresses_of(address)
         self._connections.append(Connection(addresses, addresses.login))
         return len(self._connections) - 1, addresses.database or "test"
 
@@ -112,8 +119,6 @@ class Driver:
     def open_cursor(self, target: Fields, command: Fields) -> Batch:
         db, session = self._resolve(target)
         stages = [stage for stage in command.get("pipeline", ()) if isinstance(stage, Mapping)]
-        if command.get("tailable") or any("$changeStream" in stage for stage in stages):
-            raise UnsupportedError("psdb shell does not support tailable cursors; try mongosh")
         writes = any("$out" in stage or "$merge" in stage for stage in stages)
         if "find" in command or "pipeline" in command:
             command = _with_concern(db, session, command, "readConcern")
@@ -123,6 +128,10 @@ class Driver:
             codec_options=RAW,
             session=session,
         )
+        # If the server rejects the command, that is an ordinary error.
+        if command.get("tailable") or any("$changeStream" in stage for stage in stages):
+            cursor.close()
+            raise UnsupportedError("psdb shell does not support tailable cursors; try mongosh")
         size = int(command.get("cursor", command).get("batchSize", 0))
         handle = next(self._cursor_handles)
         cursor.batch_size(size or _BATCH_DOCUMENTS)

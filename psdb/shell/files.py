@@ -1,9 +1,10 @@
-"""The calls of `api/files.js`. A failure has the message and the fields that Node gives it."""
+"""The calls of `fs` and `require`. A failure has the message and the fields that Node gives it."""
 
 from __future__ import annotations
 
 import errno
 import os
+import re
 import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -11,6 +12,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from psdb.shell.errors import NamedError
+
+_STATUS_FIELDS: Final = (
+    "blksize", "blocks", "dev", "gid", "ino", "mode", "nlink", "rdev", "size", "uid",
+)  # fmt: skip
 
 
 @contextmanager
@@ -51,10 +56,27 @@ def _make_directory(path: str, is_recursive: bool) -> str | None:
         return str(missing[-1]) if missing and is_recursive else None
 
 
-def _file_status(path: str) -> tuple[float, bool, bool]:
+def _file_status(path: str) -> tuple[dict[str, float], bool, bool]:
     with _reporting("stat", path) as file:
         status = file.stat()
-    return float(status.st_size), stat.S_ISREG(status.st_mode), stat.S_ISDIR(status.st_mode)
+    fields = {name: float(getattr(status, f"st_{name}", 0)) for name in _STATUS_FIELDS}
+    fields |= {f"{kind}timeMs": getattr(status, f"st_{kind}time_ns") / 1e6 for kind in "acm"}
+    return fields, stat.S_ISREG(status.st_mode), stat.S_ISDIR(status.st_mode)
+
+
+def _module_exists(name: str, directories: list[str]) -> bool:
+    """Return whether mongosh might find a module, from the current directory or a script's."""
+    roots = [Path.cwd(), *map(Path, directories)]
+    if not re.match(r"\.\.?(/|$)", name) and not Path(name).is_absolute():
+        home = Path.home()
+        roots.append(home / ".mongodb/mongosh/snippets")
+        roots = [one / "node_modules" for root in roots for one in (root, *root.parents)]
+        roots += [home / ".node_modules", home / ".node_libraries"]
+        roots += map(Path, filter(None, os.environ.get("NODE_PATH", "").split(os.pathsep)))
+        # A package may map the rest of the name to any file.
+        name = "/".join(name.split("/")[: 2 if name.startswith("@") else 1])
+    endings = ("", ".js", ".json", ".node")
+    return any(os.path.lexists(f"{root / name}{ending}") for root in roots for ending in endings)
 
 
 CALLS: Final[dict[str, Callable[..., Any]]] = {
@@ -62,6 +84,7 @@ CALLS: Final[dict[str, Callable[..., Any]]] = {
     "file_status": _file_status,
     "list_directory": _list_directory,
     "make_directory": _make_directory,
+    "module_exists": _module_exists,
     "read_file": _read_file,
     "write_file": _write_file,
 }

@@ -20,7 +20,9 @@ from psdb.shell import files, script
 from psdb.shell.commands import COMMANDS, Exit, Notice, Session, UsageError, format_json
 from psdb.shell.driver import Driver
 from psdb.shell.errors import NamedError, UnsupportedError
+from psdb.shell.instrumentation import instrument
 from psdb.tools import dates
+from psdb.tools.date_text import InvalidDateError
 from psdb_base import optional
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
@@ -50,7 +52,7 @@ def _parse_decimal(text: str) -> Decimal128:
 def _time(convert: Callable[[Any], int], value: object) -> float:
     try:
         return float(convert(value))
-    except dates.InvalidDateError:
+    except InvalidDateError:
         return math.nan
     except ValueError as error:
         raise UnsupportedError(str(error)) from None
@@ -103,8 +105,9 @@ _FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
     "environment": _environment,
     "format_decimal": lambda value: f"{value}",
     "from_local_time": lambda time: _time(dates.from_local, int(time)),
+    "instrument": instrument,
     "notify": lambda text: sys.stderr.write(f"{text}\n"),
-    "parse_date": lambda text: _time(dates.parse, text),
+    "parse_date": lambda text: _time(dates.parse_any, text),
     "parse_decimal": _parse_decimal,
     "parse_iso_date": lambda text: float(dates.parse_iso(text)),
     "quit": _quit,

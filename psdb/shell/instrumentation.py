@@ -1,14 +1,18 @@
-"""Source instrumentation, for two events that the binding of QuickJS does not report.
+"""Source instrumentation, for events that the binding of QuickJS does not report.
 
 The call of an async function becomes a task of `api/promises.js`, which notices an unhandled
-rejection. A `typeof` test is announced to `api/refusals.js`, so that it does not end the script:
+rejection. A test for a feature is announced to `api/refusals.js`, so that it sees `undefined`:
 
     async function f(a) {…}    function f(ALL) {return __shell.task(async (a) => {…}, [ALL])}
     async a => …               (ALL) => {return __shell.task(async a => …, [ALL])}
-    typeof a.b                 __shell.typeOf(() => typeof a.b)
+    typeof a.b                 __shell.typeOf(() => typeof __shell.tested(a.b))
+    a.b || c                   __shell.tested(a.b) || c
+    a.b?.()                    __shell.testedOwner(a, "b").b?.()
+    a.constructor              __shell.constructorOf(a.constructor)
+    eval(text)                 eval(__shell.instrumented(text))
 
-Lines keep their numbers. Each insertion is enclosed in comments, by which `api/main.js` removes it
-from the text of a function, because that function may be sent to the server.
+Lines keep their numbers. Each edit is marked by comments, by which `api/async_functions.js` undoes
+it in the text of a function.
 """
 
 from __future__ import annotations
@@ -19,64 +23,154 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from psdb.shell import syntax
-from psdb.shell.tokens import Token, token_trees
+from psdb.shell.tokens import STRING, Token, token_trees
 
-_KEYWORD: Final = re.compile(r"\b(?:async|typeof)\b")
+_KEYWORD: Final = re.compile(r"\b(?:async|constructor|eval|typeof)\b")
+_STRING_OR_TEST: Final = re.compile(rf"{STRING}|([!?]|&&|\|\||==|\b(?:Boolean|if|while)\b)")
 _NAME: Final = re.compile(r"(?!\d)[\w$#]+")
 _TASK: Final = "{return __shell.task("
 _DOTS: Final = (".", "?.")
+_EQUALITIES: Final = ("==", "!=", "===", "!==")
+_NULLISH: Final = ("null", "undefined", "void")
+_NO_OPERANDS: Final = ("async", "class", "extends", "for", "function", "if", "of", "super", "while")
 _END: Final = Token("", 0, 0, [], follows_newline=False, ends_operand=False)
 
 
 class _Edit(NamedTuple):
     position: int
     inserted: str
-    removed: int = 0
+    removed: str = ""
 
 
 def instrument(code: str) -> str:
-    """Return a valid statement with the insertions."""
-    if not _KEYWORD.search(code):
+    """Return a valid statement with the edits."""
+    if not _KEYWORD.search(code) and not any(one[1] for one in _STRING_OR_TEST.finditer(code)):
         return code
+    trees = token_trees(code)
+    # An edit is invalid if a method is named `if`, or if the tokenizer has misread a slash.
+    for has_tests in (True, False):
+        if syntax.is_valid(result := _edited(code, _edits(trees, has_tests=has_tests))):
+            return result
+    return code
+
+
+def _edited(code: str, edits: Iterator[_Edit]) -> str:
     parts, end = [], 0
-    for position, inserted, removed in sorted(_edits(token_trees(code)), key=lambda one: one[0]):
-        parts += [code[end:position], inserted and f" /*<psdb*/{inserted}/*psdb>*/"]
-        end = position + removed
-    result = "".join(parts) + code[end:]
-    return result if syntax.is_valid(result) else code  # the tokenizer has misread a slash
+    for position, inserted, removed in sorted(edits, key=lambda one: one.position):
+        mark = f"/*<psdb {removed}>*/" if removed else f" /*<psdb*/{inserted}/*psdb>*/"
+        parts += [code[end:position], mark]
+        end = position + len(removed)
+    return "".join(parts) + code[end:]
 
 
-def _edits(siblings: list[Token]) -> Iterator[_Edit]:
+def _edits(
+    siblings: list[Token], *, has_tests: bool, is_condition: bool = False
+) -> Iterator[_Edit]:
     """Yield the edits from the last token to the first, so that an inner one is closed first."""
-    tokens = [*siblings, *[_END] * 4]  # for the look-ahead, and for the index -1
+    tokens = [*siblings, *[_END] * 4]  # for the look-ahead, and for negative indexes
     for at in reversed(range(len(siblings))):
-        token = tokens[at]
+        token, previous = tokens[at], tokens[at - 1]
         if token.children:
-            yield from _edits(token.children)
-        elif tokens[at - 1].text in _DOTS:
+            callee = previous.text if token.text == "(" else ""
+            is_eval = callee == "eval" and tokens[at + 1].text != "{"  # or else it is a method
+            if is_eval and tokens[at - 2].text not in _DOTS:
+                yield _Edit(token.start, "(__shell.instrumented")
+                yield _Edit(token.end, ")")
+            is_test = callee in ("Boolean", "if", "while")
+            yield from _edits(token.children, has_tests=has_tests, is_condition=is_test)
+        if previous.text in _DOTS:
             continue
-        elif token.text == "typeof":
+        if token.text == "typeof":
             yield from _type_test(tokens, at)
         elif token.text == "async" and not tokens[at + 1].follows_newline:
             yield from _async_function(tokens, at)
+        elif has_tests and _begins_chain(previous, token):
+            yield from _chain_tests(tokens, at, is_condition=is_condition)
+
+
+# -- tests for a feature ---------------------------------------------------------------------------
+
+
+def _begins_chain(previous: Token, token: Token) -> bool:
+    """Return whether a token begins an operand such as `a.b(c)[d]` that a call can enclose."""
+    if not token.ends_operand or previous.text in ("new", "++", "--", "delete"):
+        return False
+    if token.text in ("(", "["):
+        return not previous.ends_operand
+    return token.text not in _NO_OPERANDS and bool(_NAME.match(token.text))
+
+
+def _chain_end(tokens: list[Token], last: int) -> int:
+    while tokens[last].text in _DOTS or tokens[last + 1].text in (*_DOTS, "(", "[", "`"):
+        last += 1
+    return last
+
+
+def _chain_tests(tokens: list[Token], first: int, *, is_condition: bool) -> Iterator[_Edit]:
+    """Enclose each part of a chain that is tested. All these calls begin at its first token."""
+    last = _chain_end(tokens, first)
+    calls: list[tuple[str, int, str]] = []  # the function, the last token, and further arguments
+    is_cut = False  # enclosing `a?.b` in `a?.b.c` would stop `?.` from skipping the rest
+    for at in range(first, last + 1):
+        following, after = tokens[at + 1].text, tokens[at + 2].text
+        is_member = tokens[at - 1].text in _DOTS
+        if following in ("&&=", "||=", "??=") or (following == "?." and after == "("):
+            if is_member and (not is_cut or tokens[at - 1].text == "?."):
+                calls.append(("testedOwner", at - 2, f', "{tokens[at].text}"'))
+            elif at == first and following == "?.":
+                calls.append(("tested", at, ""))
+        elif following == "?.":
+            calls.append(("tested", at, ""))
+        is_cut |= tokens[at].text == "?."
+    if tokens[last + 1].text not in ("{", "++", "--", "=>"):
+        is_constructor = last > first and tokens[last].text == "constructor"
+        if is_constructor and tokens[last + 1].text not in ("=", "&&=", "||=", "??="):
+            calls.append(("constructorOf", last, ""))
+        elif _is_tested(tokens, first, last, is_condition=is_condition):
+            calls.append(("tested", last, ""))
+    if calls:
+        opening = "".join(f"__shell.{name}(" for name, _, _ in reversed(calls))
+        yield _Edit(tokens[first].start, opening)
+        yield from (_Edit(tokens[end].end, f"{arguments})") for _, end, arguments in calls)
+
+
+def _is_tested(tokens: list[Token], first: int, last: int, *, is_condition: bool) -> bool:
+    before, after = tokens[first - 1].text, tokens[last + 1].text
+    if before in _EQUALITIES:  # `void 0` has two tokens
+        return tokens[first - 2].text in _NULLISH or tokens[first - 3].text == "void"
+    if before == "typeof":  # a bare name may be undeclared
+        return last > first or not _variable(tokens[first])
+    if before in ("+", "-", "*", "/", "%", "<", ">"):  # loops need no call for `while (a < b)`
+        return False
+    if after in _EQUALITIES:
+        return before == "!" or tokens[last + 2].text in _NULLISH
+    return before == "!" or after in ("&&", "||", "??", "?") or (is_condition and not after)
 
 
 def _type_test(tokens: list[Token], at: int) -> Iterator[_Edit]:
-    last = at + 1
-    if tokens[last].text == "new":
-        last += 1
-    if not tokens[last].ends_operand or tokens[last].text in ("async", "class", "function"):
+    first = at + 2 if tokens[at + 1].text == "new" else at + 1
+    operand, last = tokens[first], _chain_end(tokens, first)
+    if not operand.ends_operand or operand.text in ("async", "class", "function"):
         return
-    while tokens[last].text in _DOTS or tokens[last + 1].text in (*_DOTS, "(", "[", "`"):
-        last += 1
     # A brace follows if `typeof` is the name of a method.
     if tokens[last + 1].text not in ("{", "++", "--") and not _suspends(tokens[at : last + 1]):
+        name = _variable(operand) if last == at + 1 else ""
         yield _Edit(tokens[at].start, "__shell.typeOf(() => ")
-        yield _Edit(tokens[last].end, ")")
+        yield _Edit(tokens[last].end, f", () => {name})" if name else ")")
+
+
+def _variable(token: Token) -> str:
+    """Return the name that a token has, perhaps in parentheses, or else an empty string."""
+    if token.text == "(" and len(token.children) == 1:
+        return _variable(token.children[0])
+    return token.text if _NAME.match(token.text) else ""
 
 
 def _suspends(tokens: list[Token]) -> bool:
     return any(one.text in ("await", "yield") or _suspends(one.children) for one in tokens)
+
+
+# -- async functions -------------------------------------------------------------------------------
 
 
 def _async_function(tokens: list[Token], at: int) -> Iterator[_Edit]:
@@ -90,7 +184,7 @@ def _async_function(tokens: list[Token], at: int) -> Iterator[_Edit]:
     parameters, body = tokens[at : at + 2]
     if parameters.text == "(" and body.text == "{":  # a generator has an asterisk
         names = _forwarded(parameters.children)
-        yield _Edit(keyword.start, "", len(keyword.text))
+        yield _Edit(keyword.start, "", keyword.text)
         yield _Edit(parameters.start, f"({names}) {_TASK}async ")
         yield _Edit(parameters.end, " =>")
         yield _Edit(body.end, f", [{names}])}}")

@@ -73,9 +73,11 @@ def _run_input(options: argparse.Namespace, session: Session, engine: Engine) ->
 def _interact(session: Session, engine: Engine) -> None:
     session.is_interactive = True
     with terminal.line_editing(session, engine), suppress(EOFError):
-        while True:
+        is_last = False
+        while not is_last:
             try:
-                engine.run(terminal.read_program(session), "mongosh", shows_each=True)
+                program, is_last = terminal.read_program(session)
+                engine.run(program, "mongosh", shows_each=True)
             except (EngineLostError, KeyboardInterrupt, ScriptError) as error:
                 terminal.discard_input()
                 _report(session, error)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import os
 import re
 import select
 import sys
@@ -30,18 +31,38 @@ _PASTE_SECONDS: Final = 0.05
 _COMPLETION_SECONDS: Final = 2.0
 
 
-def read_program(session: Session) -> Program:
-    """Read a complete statement or a whole paste. Raises EOFError, or ScriptError if invalid."""
-    text = input(_prompt(session))
+def read_program(session: Session) -> tuple[Program, bool]:
+    """Read a complete statement or a whole paste, and return whether Ctrl-D has followed it.
+
+    Raises EOFError if nothing complete precedes Ctrl-D, and ScriptError for invalid input.
+    """
+    text = _read_line(_prompt(session))
+
+    def program() -> Program:
+        return translate("input" if "\n" in text else "", text, may_continue=True)
+
     try:
         while True:
             if not _has_input(_PASTE_SECONDS):
                 with suppress(UnfinishedError):
-                    return translate("input" if "\n" in text else "", text, may_continue=True)
-            text += f"\n{input('... ')}"
+                    return program(), False
+            text += f"\n{_read_line('... ')}"
+    except EOFError:
+        with suppress(UnfinishedError):
+            return program(), True
+        raise
     finally:
         if _HAS_READLINE and text.strip() and not _SECRET.search(text):
             libraries.readline.add_history(text.rstrip())
+
+
+def _read_line(prompt: str) -> str:
+    # A Ctrl-D that precedes the prompt is an empty read, which readline would get as a null byte.
+    if sys.platform != "win32" and _has_input():
+        if not any(libraries.fcntl.ioctl(sys.stdin, libraries.termios.FIONREAD, bytes(4))):
+            os.read(sys.stdin.fileno(), 1)  # or it would also end the parent shell
+            raise EOFError
+    return input(prompt)
 
 
 def discard_input() -> None:

@@ -21,7 +21,7 @@ REGEX: Final = f"/{_IN_REGEX}/"
 SPACE: Final = re.compile(r"(?:\s+|//.*|/\*(?s:.*?)\*/)*")
 
 _OPERAND: Final = rf"{STRING}|\.?\d[\w.]*|[\w$#]+|\+\+|--"
-_OPERATOR: Final = r"=>|!=|\?\?|\?\.(?!\d)|\.\.\.|."
+_OPERATOR: Final = r"=>|[!=]==?|(?:&&|\|\||\?\?)=?|\?\.(?!\d)|\.\.\.|."
 _AFTER_OPERAND: Final = re.compile(rf"(?P<operand>{_OPERAND})|{_OPERATOR}")
 _AFTER_OPERATOR: Final = re.compile(rf"(?P<operand>{REGEX}\w*|{_OPERAND})|{_OPERATOR}")
 _TEMPLATE_TEXT: Final = re.compile(any_number_of(r"[^`\\$]|\\(?s:.)|\$(?!\{)") + r"(?:`|\$\{)")

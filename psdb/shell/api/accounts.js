@@ -2,10 +2,12 @@
 
 const host = require("host");
 const { documentOf, nameOf, optionsOf, refuseOptions } = require("arguments");
+const { invalid } = require("errors");
 const { unsupported } = require("refusals");
 
 function change(db, { passwordDigestor = "server", ...command }, writeConcern) {
-  if (passwordDigestor !== "server") throw unsupported("passwords that the client digests");
+  if (passwordDigestor === "client") throw unsupported("passwords that the client digests");
+  if (passwordDigestor !== "server") throw invalid('passwordDigestor must be "client" or "server"');
   return db._write({ ...command, ...optionsOf({ writeConcern }) });
 }
 
@@ -61,16 +63,16 @@ Object.assign(exports, {
     return change(this, { dropAllRolesFromDatabase: 1 }, concern);
   },
   getUser(name, options) {
-    return this.runCommand({ usersInfo: name }, options).users[0] ?? null;
+    return this.runCommand({ usersInfo: name, ...optionsOf(options) }).users[0] ?? null;
   },
   getRole(name, options) {
-    return this.runCommand({ rolesInfo: name }, options).roles[0] ?? null;
+    return this.runCommand({ rolesInfo: name, ...optionsOf(options) }).roles[0] ?? null;
   },
   getUsers(options) {
-    return this.runCommand("usersInfo", options);
+    return this.runCommand({ usersInfo: 1, ...optionsOf(options) });
   },
   getRoles(options) {
-    return this.runCommand("rolesInfo", options);
+    return this.runCommand({ rolesInfo: 1, ...optionsOf(options) });
   },
 });
 

@@ -14,17 +14,27 @@ const CONCERN_FIELDS = {
   wtimeoutMS: "wtimeout",
 };
 
+const isDocument = (value) =>
+  value instanceof Map ||
+  (Object.prototype.toString.call(value) === "[object Object]" && !(value instanceof BsonValue));
+
 // A Set or a Promise would otherwise pass for the empty filter, which matches every document.
-function documentOf(value, meaning) {
-  const isPlain = Object.prototype.toString.call(value) === "[object Object]";
-  if (value instanceof Map || (isPlain && !(value instanceof BsonValue))) return value;
-  // mongosh accepts many other values, but no missing one, and no primitive as a filter.
-  const failsInMongosh = meaning === "the filter" ? Object(value) !== value : value === undefined;
+// mongosh accepts such objects, so they are refused.
+function documentOf(value, meaning, failsInMongosh = Object(value) !== value) {
+  if (isDocument(value)) return value;
   throw (failsInMongosh ? invalid : refusal)(`${meaning} must be a document, such as {a: 1}`);
 }
 
+// mongosh copies the properties of some arguments, and therefore also accepts a primitive.
+const spreadDocumentOf = (value, meaning) => documentOf(value, meaning, value === undefined);
+
+function filterOf(value) {
+  const hasOtherType = Array.isArray(value) || value instanceof BsonValue;
+  return documentOf(value, "the filter", hasOtherType || Object(value) !== value);
+}
+
 const optionalFilter = (value) =>
-  value instanceof ObjectId ? { _id: value } : documentOf(value ?? {}, "the filter");
+  value instanceof ObjectId ? { _id: value } : filterOf(value ?? {});
 
 function nameOf(value, meaning) {
   if (typeof value === "string" && value.trim()) return value;
@@ -49,7 +59,7 @@ const concernOf = (concern) =>
 // Return options as the fields of a command. The server rejects those that it does not know.
 function optionsOf(options) {
   const fields = {};
-  for (const [name, value] of entriesOf(documentOf(options ?? {}, "the options"))) {
+  for (const [name, value] of entriesOf(spreadDocumentOf(options ?? {}, "the options"))) {
     if (value == null) continue;
     if (name === "writeConcern" || Object.hasOwn(CONCERN_FIELDS, name)) {
       const concern = concernOf(name === "writeConcern" ? value : { [name]: value });
@@ -73,10 +83,12 @@ function verbosityOf(value) {
 
 Object.assign(exports, {
   documentOf,
+  filterOf,
   nameOf,
   optionalFilter,
   optionsOf,
   refuseOptions,
   sortOf,
+  spreadDocumentOf,
   verbosityOf,
 });

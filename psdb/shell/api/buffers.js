@@ -13,15 +13,15 @@ const ENCODINGS = {
   utf8: [(bytes) => fromUtf8(toBinaryString(bytes)), (text) => fromBinaryString(toUtf8(text))],
 };
 
+const OTHER_ENCODINGS = /^(ascii|base64url|binary|ucs2|utf16le)$/;
+
 function conversions(encoding) {
-  const found =
-    ENCODINGS[
-      String(encoding ?? "utf8")
-        .toLowerCase()
-        .replace("-", "")
-    ];
-  if (!found) throw unsupported(`the encoding ${encoding}`);
-  return found;
+  const name = String(encoding ?? "utf8")
+    .toLowerCase()
+    .replace("-", "");
+  if (Object.hasOwn(ENCODINGS, name)) return ENCODINGS[name];
+  if (OTHER_ENCODINGS.test(name)) throw unsupported(`the encoding ${encoding}`);
+  throw new TypeError(`Unknown encoding: ${encoding}`);
 }
 
 class Buffer extends Uint8Array {
@@ -34,11 +34,21 @@ class Buffer extends Uint8Array {
 }
 refusingMissing("Buffer", Buffer.prototype);
 
+// In Node, these methods also take text or several bytes.
+for (const name of ["fill", "includes", "indexOf", "lastIndexOf"]) {
+  const value = function (byte, ...range) {
+    if (typeof byte !== "number") throw unsupported(`Buffer.${name}() of anything but a number`);
+    return Uint8Array.prototype[name].call(this, byte & 255, ...range);
+  };
+  Object.defineProperty(Buffer.prototype, name, { value, writable: true });
+}
+
 exports.Buffer = Buffer;
 exports.bytesOf = (text, encoding) => {
   if (typeof text !== "string") throw new TypeError(`expected a string, not ${typeof text}`);
+  const [, toBytes] = conversions(encoding);
   try {
-    return conversions(encoding)[1](text);
+    return toBytes(text);
   } catch {
     throw unsupported(`text that is not valid ${encoding}`); // Node would use a part of it
   }

@@ -1,6 +1,7 @@
 // `structuredClone`.
 
 const { refuseOptions } = require("arguments");
+const { namedError } = require("errors");
 const { refusal, unsupported } = require("refusals");
 const { BsonValue } = require("types");
 
@@ -13,8 +14,12 @@ const EMPTY_COPIES = {
   RegExp: (regex) => new RegExp(regex),
   Set: () => new Set(),
 };
+const UNCLONABLE = [Function, Promise, WeakMap, WeakRef, WeakSet];
 
 function clone(value, copies) {
+  if (typeof value === "symbol" || UNCLONABLE.some((one) => value instanceof one)) {
+    throw namedError("DataCloneError", `${String(value)} could not be cloned`, { code: 25 });
+  }
   if (Object(value) !== value) return value;
   if (copies.has(value)) return copies.get(value);
   if (value instanceof BsonValue) {

@@ -1,10 +1,17 @@
 // The methods of a collection.
 
-const { documentOf, nameOf, optionalFilter, optionsOf, verbosityOf } = require("arguments");
+const {
+  documentOf,
+  filterOf,
+  nameOf,
+  optionalFilter,
+  optionsOf,
+  verbosityOf,
+} = require("arguments");
 const { Cursor, aggregate } = require("cursor");
 const { entriesOf } = require("encoder");
 const { invalid } = require("errors");
-const { isProbe, refusal, refusingMissing, refusingOthers, unsupported } = require("refusals");
+const { isProbe, refusal, refusingMissing } = require("refusals");
 const writes = require("writes");
 
 function updateResult({ acknowledged, matchedCount, modifiedCount, upsertedCount, upsertedIds }) {
@@ -95,6 +102,7 @@ class Explainable {
 
   update(filter, update, options) {
     if (typeof options === "boolean") {
+      writes.updateOf(update);
       // mongosh ignores these flags, and updates one document
       throw refusal("update() takes its flags as {upsert: true, multi: true}, also in mongosh");
     }
@@ -125,7 +133,7 @@ class Explainable {
       includeResultMetadata,
       ...fields
     } = optionsOf(specification);
-    documentOf(fields.query, "the filter");
+    filterOf(fields.query);
     if (![undefined, "before", "after"].includes(returnDocument)) {
       throw invalid('returnDocument must be "before" or "after"');
     }
@@ -157,7 +165,7 @@ class Explainable {
     return `${this._db._name}.${this._name}`;
   }
 }
-refusingOthers("explain()", Explainable.prototype);
+refusingMissing("explain()", Explainable.prototype);
 
 class Collection extends Explainable {
   getDB() {
@@ -220,6 +228,7 @@ class Collection extends Explainable {
 
   createIndexes(patterns, options, quorum) {
     if (!Array.isArray(patterns)) throw invalid("createIndexes needs an array of key patterns");
+    documentOf(options ?? {}, "the options");
     const [fields, { commitQuorum = quorum, ...own }] = writes.splitOptions(options);
     const indexes = patterns.map((key) => ({
       name: entriesOf(documentOf(key, "the key")).flat().join("_"),
@@ -312,11 +321,13 @@ class Collection extends Explainable {
   }
 
   stats(options) {
-    return this.runCommand("collStats", typeof options === "number" ? { scale: options } : options);
+    const settings = typeof options === "number" ? { scale: options } : options;
+    return this._db.runCommand({ collStats: this._name }, settings);
   }
 
   validate(options) {
-    return this.runCommand("validate", typeof options === "boolean" ? { full: options } : options);
+    const settings = typeof options === "boolean" ? { full: options } : options;
+    return this._db.runCommand({ validate: this._name }, settings);
   }
 
   dataSize() {
@@ -337,25 +348,12 @@ class Collection extends Explainable {
 }
 refusingMissing("collection", Collection.prototype);
 
-// Any unknown property names a collection, as in `db.fs.files`. If a program calls that name,
-// it may be a method that a later mongosh has. Such a collection is callable, so that it can say so:
-// QuickJS would report only "not a function".
-const calledNames = new Set();
-
-function noteCalls(code) {
-  for (const [, name] of code.matchAll(/\.\s*(\w+)\s*\(/g)) calledNames.add(name);
-}
-
-function collectionOf(db, name, property) {
-  const collection = new Collection(db, nameOf(name, "a collection"));
-  return new Proxy(calledNames.has(property) ? () => {} : collection, {
-    apply() {
-      throw unsupported(`db.${name}()`);
-    },
-    get: (_target, key) =>
-      key in collection || isProbe(key) ? collection[key] : collectionOf(db, `${name}.${key}`, key),
-    getPrototypeOf: () => Collection.prototype,
+// Any unknown property names a collection, as in `db.fs.files`.
+function collectionOf(db, name) {
+  return new Proxy(new Collection(db, nameOf(name, "a collection")), {
+    get: (collection, key) =>
+      key in collection || isProbe(key) ? collection[key] : collectionOf(db, `${name}.${key}`),
   });
 }
 
-Object.assign(exports, { Collection, collectionOf, noteCalls });
+Object.assign(exports, { Collection, collectionOf });

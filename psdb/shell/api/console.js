@@ -3,7 +3,7 @@
 const { warn } = require("errors");
 const { inspect } = require("inspect");
 const { print } = require("output");
-const { refusingOthers } = require("refusals");
+const { refusingMissing } = require("refusals");
 
 const startTimes = new Map();
 const isObject = (value) => Object(value) === value;
@@ -31,7 +31,7 @@ function timeLog(label = "default", ...values) {
   return print(`${label}: ${(performance.now() - startTimes.get(label)).toFixed(3)}ms`, ...values);
 }
 
-exports.console = refusingOthers("console", {
+exports.console = refusingMissing("console", {
   debug: print,
   error: print,
   info: print,

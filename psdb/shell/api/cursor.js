@@ -2,13 +2,14 @@
 
 const host = require("host");
 const { optionsOf, sortOf, verbosityOf } = require("arguments");
-const { invalid } = require("errors");
+const { invalid, namedError } = require("errors");
 const { inspect } = require("inspect");
 const { inspectCursor, withJsonLines } = require("output");
 const { settle } = require("promises");
-const { refusal, refusingOthers } = require("refusals");
+const { refusingMissing } = require("refusals");
 
 const STAGES = { limit: "$limit", projection: "$project", skip: "$skip", sort: "$sort" };
+const NO_VALUE = "a cursor is not a value; call toArray() first";
 const COUNT_OPTION = /^(collation|hint|limit|maxTimeMS|readConcern|readPreference|session|skip)$/;
 
 class Cursor {
@@ -179,16 +180,16 @@ class Cursor {
     return this.explain(this._verbosity);
   }
   toBSON() {
-    throw refusal("a cursor is not a value; call toArray() first");
+    throw namedError("BSONError", NO_VALUE);
   }
   toJSON() {
-    return this.toBSON();
+    throw invalid(NO_VALUE);
   }
   _inspect() {
     return this._verbosity ? inspect(this.finish()) : inspectCursor(this);
   }
 }
-refusingOthers("cursor", Cursor.prototype);
+refusingMissing("cursor", Cursor.prototype);
 
 // `parts` is a pipeline and its options, or the stages themselves.
 function aggregate(db, target, parts, verbosity) {

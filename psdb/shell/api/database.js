@@ -9,8 +9,20 @@ const { withJsonLines } = require("output");
 const { catchUp } = require("promises");
 const { isProbe, refusal, refusingMissing } = require("refusals");
 
-// The server rejects the unknown options of a method, whereas mongosh omits them and succeeds.
-const UNKNOWN_OPTION = /^BSON field '\w+\.\w+' is an unknown|is not valid for an index spec/;
+// The server rejects an unknown option. For some commands, mongosh omits it and succeeds. For
+// `create`, it omits only the driver's own options, unless it creates a view.
+const UNKNOWN_FIELD = /^BSON field '(\w+)\.(\w+)' is an unknown/;
+const OMITTING = /^(aggregate|count|distinct|drop|find|listColl|readConcern|writeConcern)/i;
+const DRIVER_OPTIONS = `autoIndexId bsonRegExp enableUtf8Validation fieldsAsRaw fsync
+  ignoreUndefined pkFactory promoteBuffers promoteLongs promoteValues raw serializeFunctions
+  timeoutMS useBigInt64`.split(/\s+/);
+
+function succeedsInMongosh({ message }, command) {
+  const [, owner, name] = UNKNOWN_FIELD.exec(message) ?? [];
+  if (/User|Role/.test(Object.keys(command)[0])) return false; // mongosh sends all their fields
+  if (owner === "create") return "viewOn" in command || DRIVER_OPTIONS.includes(name);
+  return owner ? OMITTING.test(owner) : message.includes("is not valid for an index spec");
+}
 
 class Database {
   constructor(mongo, name, session) {
@@ -19,7 +31,7 @@ class Database {
     Object.assign(this, { _mongo: mongo, _name: name, _session: session });
     return new Proxy(this, {
       get: (target, key, db) =>
-        key in target || isProbe(key) ? target[key] : collectionOf(db, key, key),
+        key in target || isProbe(key) ? target[key] : collectionOf(db, key),
     });
   }
 
@@ -38,8 +50,8 @@ class Database {
     try {
       return host.call(method, { target, command, ...parameters });
     } catch (error) {
-      const isVerbatim = method === "run_command" && !parameters.concern;
-      throw !isVerbatim && UNKNOWN_OPTION.test(error.message) ? refusal(error.message) : error;
+      const isVerbatim = method === "run_command" && !parameters.concern && !command.verbosity;
+      throw !isVerbatim && succeedsInMongosh(error, command) ? refusal(error.message) : error;
     }
   }
 
@@ -72,7 +84,14 @@ class Database {
     if (command instanceof Map) command = Object.fromEntries(command);
     if (!Object.keys(documentOf(command, "the command")).length)
       throw invalid("the command is empty");
-    return this._command({ ...command, ...optionsOf(options) });
+    const fields = optionsOf(options);
+    try {
+      return this._command({ ...command, ...fields });
+    } catch (error) {
+      // mongosh sends the command as it is, but omits the options that it does not know.
+      const name = UNKNOWN_FIELD.exec(error.message)?.[2];
+      throw Object.hasOwn(fields, name) ? refusal(error.message) : error;
+    }
   }
 
   adminCommand(command) {
@@ -139,10 +158,8 @@ class Database {
   }
 
   setProfilingLevel(profile, options) {
-    return this.runCommand(
-      { profile },
-      typeof options === "number" ? { slowms: options } : options,
-    );
+    const fields = typeof options === "number" ? { slowms: options } : optionsOf(options);
+    return this.runCommand({ profile, ...fields });
   }
 
   setLogLevel(verbosity, component) {
@@ -156,7 +173,8 @@ class Database {
   }
 
   stats(options) {
-    return this.runCommand("dbStats", typeof options === "number" ? { scale: options } : options);
+    const fields = typeof options === "number" ? { scale: options } : optionsOf(options);
+    return this.runCommand({ dbStats: 1, ...fields });
   }
 
   fsyncLock() {

@@ -7,7 +7,7 @@ const host = require("host");
 
 const fromLocal = (time) => (isNaN(time) ? NaN : host.call("from_local_time", { time }));
 
-// Scripts test text with `isNaN(new Date(text))`. Without a digit, it is certainly not a date.
+// Scripts test each field with `isNaN(new Date(text))`. Without a digit, it is certainly no date.
 const parse = (text) => (/\d/.test(text) ? host.call("parse_date", { text: String(text) }) : NaN);
 
 function timeOf(parts) {

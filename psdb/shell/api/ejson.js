@@ -1,6 +1,7 @@
 // `EJSON`: Extended JSON, version 2.
 
 const { entriesOf, isInt32, toBsonValue } = require("encoder");
+const { namedError } = require("errors");
 const types = require("types");
 
 const YEAR_10000 = Date.UTC(10000);
@@ -67,7 +68,10 @@ const READERS = {
   $numberDecimal: (text) => new types.Decimal128(text),
   $numberDouble: (text) => new types.Double(text),
   $numberInt: (text) => new types.Int32(text),
-  $numberLong: (text) => types.Long.fromString(text),
+  $numberLong(text) {
+    if (/^[-+]?\d+$/.test(text)) return types.Long.fromString(text);
+    throw namedError("BSONError", `$numberLong needs an integer, not "${text}"`);
+  },
   $oid: (text) => new types.ObjectId(text),
   $regex: (pattern, object) =>
     typeof pattern === "string" ? new types.BSONRegExp(pattern, object.$options) : object,

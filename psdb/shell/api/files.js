@@ -3,9 +3,10 @@
 const host = require("host");
 const { refuseOptions } = require("arguments");
 const { bytesOf } = require("buffers");
-const { refusingOthers, unsupported } = require("refusals");
+const { inheritingRefusals, refusingMissing, unsupported } = require("refusals");
 
 const WRITE_MODES = { a: "ab", "a+": "ab", ax: "xb", w: "wb", "w+": "wb", wx: "xb" };
+const FLAG_OF_NODE = /^((rs?|sr|wx?|xw|a[sx]?|[sx]a)\+?|\d+)$/;
 
 function call(name, path, parameters) {
   if (typeof path === "number") throw unsupported("file descriptors");
@@ -18,12 +19,13 @@ const settingsOf = (options) =>
 
 function write(path, data, { encoding, flag = "w", ...rest }) {
   refuseOptions(rest);
+  if (!FLAG_OF_NODE.test(flag)) throw new TypeError(`the flag ${flag} is invalid`);
   if (!WRITE_MODES[flag]) throw unsupported(`the flag ${flag}`);
   if (!(data instanceof Uint8Array)) data = bytesOf(data, encoding);
   call("write_file", path, { data, mode: WRITE_MODES[flag] });
 }
 
-exports.fs = refusingOthers("fs", {
+exports.fs = refusingMissing("fs", {
   appendFileSync: (path, data, options) => write(path, data, { flag: "a", ...settingsOf(options) }),
   existsSync: (path) => typeof path === "string" && call("file_exists", path),
   writeFileSync: (path, data, options) => write(path, data, settingsOf(options)),
@@ -49,7 +51,11 @@ exports.fs = refusingOthers("fs", {
 
   statSync(path, options) {
     refuseOptions(options);
-    const [size, isFile, isDirectory] = call("file_status", path);
-    return refusingOthers("Stats", { size, isFile: () => isFile, isDirectory: () => isDirectory });
+    const [status, isFile, isDirectory] = call("file_status", path);
+    for (const name of ["atime", "ctime", "mtime"]) {
+      status[name] = new Date(Math.round(status[`${name}Ms`]));
+    }
+    const tests = { isFile: () => isFile, isDirectory: () => isDirectory };
+    return inheritingRefusals("Stats", { ...status, ...tests });
   },
 });

@@ -7,20 +7,20 @@ const { invalid, warn } = require("errors");
 const { connect } = require("mongo");
 const { print, printjson, write } = require("output");
 const promises = require("promises");
-const { refusal, refusingMissing, refusingOthers, unsupported } = require("refusals");
+const { refusal, refusingHelp, refusingMissing, unsupported } = require("refusals");
 const { BsonValue, ...types } = require("types");
 
 const { clearTimeout, setTimeout, sleep } = promises;
 const { Binary, Decimal128, Int32, Long } = types;
-const MODULES = { assert: require("assertions").assert, fs: require("files").fs };
 
 function quit(code) {
-  promises.catchUp(); // a rejected promise must not end in success
+  promises.catchUp(Date.now()); // a rejected promise must not end in success
   host.call("quit", { code: code === undefined ? null : Number(code) | 0 });
 }
 
 // Define a constructor that works with and without `new`.
 function defineConstructor(name, type, make = (...parts) => new type(...parts)) {
+  refusingHelp({ [name]: type });
   globalThis[name] = new Proxy(type, {
     apply: (_type, _self, parts) => make(...parts),
     construct: (_type, parts) => make(...parts),
@@ -32,6 +32,14 @@ function warningIfRounded(value) {
     warn('JavaScript rounds numbers of this size; give a string, as in NumberLong("5")');
   }
   return value;
+}
+
+function numberLongOf(value = 0) {
+  const isNumeric = ["bigint", "number", "string"].includes(typeof value);
+  if (!isNumeric && value !== null && !(value instanceof BsonValue)) {
+    throw invalid("NumberLong needs a string or a number");
+  }
+  return Long.fromValue(warningIfRounded(value));
 }
 
 function uuidOf(text) {
@@ -51,49 +59,40 @@ defineConstructor("MD5", Binary, (text) => Binary.createFromHexString(text, 5));
 defineConstructor("NumberDecimal", Decimal128, (value = "0") => new Decimal128(value));
 defineConstructor("NumberInt", Int32, (value = 0) => new Int32(parseInt(value, 10)));
 defineConstructor("Long", Long, (low, ...rest) => new Long(warningIfRounded(low), ...rest));
-defineConstructor("NumberLong", Long, (value = 0) => Long.fromValue(warningIfRounded(value)));
+defineConstructor("NumberLong", Long, numberLongOf);
 defineConstructor("UUID", types.UUID, uuidOf);
 defineConstructor("Mongo", require("mongo").Mongo, (address, options) => {
   refuseOptions(options);
   return connect(address).getMongo();
 });
 
-Object.assign(globalThis, require("dates"), require("replication"), require("cloning"), MODULES, {
+for (const name of ["cloning", "dates", "modules", "replication"]) {
+  Object.assign(globalThis, require(name));
+}
+Object.assign(globalThis, refusingHelp({ ISODate, connect, print, printjson, quit, sleep }), {
   clearTimeout,
-  connect,
-  print,
-  printjson,
-  quit,
   setTimeout,
-  sleep,
   Promise: promises.Promise,
   queueMicrotask: promises.queueMicrotask,
   sh: require("sharding").sh,
-  EJSON: refusingOthers("EJSON", require("ejson")),
+  EJSON: refusingMissing("EJSON", require("ejson")),
   bsonsize: (document) => encode(document).length,
   console: require("console").console,
   disableTelemetry: () => "psdb shell has no telemetry",
   exit: quit,
   global: globalThis,
   passwordPrompt: () => host.call("ask_password"),
-  process: refusingOthers("process", {
+  process: refusingMissing("process", {
     argv: host.call("command_line"),
     env: host.call("environment"),
     exit: quit,
-    stdout: refusingOthers("process.stdout", { write: (text) => write(String(text)) }),
+    stdout: refusingMissing("process.stdout", { write: (text) => write(String(text)) }),
     set exitCode(_code) {
       throw unsupported("process.exitCode");
     },
   }),
-  require(name) {
-    const bare = name.replace(/^node:/, "");
-    if (!Object.hasOwn(MODULES, bare)) throw unsupported(`the module ${name}`);
-    return MODULES[bare];
-  },
 });
 
 // The refusals are inherited, so that a script's own `var path` begins as undefined.
 Object.setPrototypeOf(globalThis, refusingMissing("globalThis", {}));
-refusingMissing("function", Function.prototype);
-refusingMissing("require", globalThis.require);
-refusingOthers("performance", refusingMissing("performance", performance));
+refusingMissing("performance", performance);

@@ -1,5 +1,6 @@
 // Formatting of values in mongosh's notation, which the shell can read back. Nothing is shortened.
 
+const { tested } = require("refusals");
 const { BsonValue } = require("types");
 
 const LINE_COLUMNS = 72;
@@ -46,6 +47,7 @@ function bracketed(open, items, close, depth, columns) {
 }
 
 function inspect(value, columns = LINE_COLUMNS, parents = []) {
+  value = tested(value);
   if (typeof value === "string") return quote(value);
   if (typeof value === "bigint") return `${value}n`;
   if (Object(value) !== value) return Object.is(value, -0) ? "-0" : String(value);

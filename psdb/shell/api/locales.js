@@ -4,6 +4,9 @@ const host = require("host");
 const { unsupported } = require("refusals");
 
 function checkDefaults(name, locale = "en-US", options = undefined) {
+  if (typeof locale === "string" && !/^[a-z]{2,8}(-[a-z\d]{1,8})*$/i.test(locale)) {
+    throw new RangeError(`the locale ${locale} is invalid`);
+  }
   if (locale !== "en-US" || options) throw unsupported(`the arguments of ${name}()`);
 }
 

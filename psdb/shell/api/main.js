@@ -1,7 +1,6 @@
 // The worker's request loop: it runs the programs of `script.py`, and locates their errors.
 
 const host = require("host");
-const { noteCalls } = require("collection");
 const { Cursor } = require("cursor");
 const { Database } = require("database");
 const { invalid } = require("errors");
@@ -9,13 +8,15 @@ const { inspect, toText } = require("inspect");
 const { Mongo } = require("mongo");
 const output = require("output");
 const promises = require("promises");
-const { typeOf } = require("refusals");
+const { bareNameScope, refusingHelp, tested, testedOwner, typeOf } = require("refusals");
 const { noteRegExpReads } = require("regexps");
+require("async_functions");
 require("globals");
 require("locales");
 require("sorting");
 
 const globalEval = eval;
+const { stringify } = JSON;
 Error.stackTraceLimit = 50;
 
 // The current database
@@ -61,14 +62,15 @@ const isScriptCaller = () => parseInt(new Error().stack.split("<input>:")[3]) > 
 function evaluate({ name, code, first_line: firstLine, path }, display, showsEach) {
   const outer = running;
   const { __dirname, __filename } = globalThis;
-  running = { name, display, showsEach, firstLine, offset: nextLine, line: firstLine };
+  running = { name, display, showsEach, firstLine, offset: nextLine, line: firstLine, path };
   programs.push(running);
-  noteCalls(code);
   noteRegExpReads(code, isScriptCaller);
   nextLine += code.split("\n").length;
   if (path) Object.assign(globalThis, { __dirname: path[0], __filename: path[1] });
   try {
-    return globalEval("\n".repeat(running.offset) + code);
+    // The inner `eval` is direct, and its declarations are still global.
+    const text = stringify("\n".repeat(running.offset) + code);
+    return globalEval(`with (__shell.scope) eval(${text})`);
   } finally {
     running = outer ?? running;
     if (outer) Object.assign(globalThis, { __dirname, __filename });
@@ -80,19 +82,20 @@ globalThis.load = (path) => {
   return true;
 };
 
-// The text of a function omits what `instrumentation.py` has inserted.
-const { toString } = Function.prototype;
-Function.prototype.toString = function () {
-  return toString
-    .call(this)
-    .replace(/(?:^(?=\((?:__\d+, )*\.\.\.__arguments)| \/\*<psdb\*\/).*?(?:\/\*psdb>\*\/|$)/g, "");
-};
+refusingHelp({ load, use });
+
+exports.scriptDirectories = () => programs.flatMap(({ path }) => path?.[0] ?? []);
 
 // The functions that a translated script calls.
 Object.defineProperty(globalThis, "__shell", {
   value: {
     has: (name) => Object.hasOwn(globalThis, name),
+    constructorOf: (value) => (value === Promise ? promises.Promise : value),
+    instrumented: (code) => (typeof code === "string" ? host.call("instrument", { code }) : code),
+    scope: bareNameScope(),
     task: (callee, parts) => promises.runTask(() => callee(...parts)),
+    tested,
+    testedOwner,
     typeOf,
 
     at(line) {

@@ -4,7 +4,7 @@ const host = require("host");
 const { optionsOf, refuseOptions } = require("arguments");
 const { Database } = require("database");
 const { catchUp, settle } = require("promises");
-const { refusingOthers } = require("refusals");
+const { refusingMissing } = require("refusals");
 
 const RETRY_MILLISECONDS = 120_000; // as the drivers' specification requires
 
@@ -38,7 +38,7 @@ class Mongo {
     return this.toString();
   }
 }
-refusingOthers("Mongo", Mongo.prototype);
+refusingMissing("Mongo", Mongo.prototype);
 
 function transactionOptions(options) {
   const { readConcern, writeConcern, readPreference, maxCommitTimeMS, ...rest } =
@@ -121,7 +121,7 @@ class Session {
     return require("inspect").inspect(this.id);
   }
 }
-refusingOthers("session", Session.prototype);
+refusingMissing("session", Session.prototype);
 
 // Open another connection, and return the database that its address names.
 function connect(address, user, password) {

@@ -2,7 +2,7 @@
 
 const host = require("host");
 const { inspect, toText } = require("inspect");
-const { expecting } = require("refusals");
+const { expectingRefusals, tested } = require("refusals");
 
 const PAGE_DOCUMENTS = 20;
 const MORE_RESULTS = "Type `it` for more, or add .toArray() for all";
@@ -42,10 +42,7 @@ function showJsonLines(value) {
   } else {
     try {
       const values = jsonLines.get(value) ?? [value];
-      expecting(
-        () => true,
-        () => host.call("write_json", { values, is_indented: false }),
-      );
+      expectingRefusals(() => host.call("write_json", { values, is_indented: false }));
     } catch {
       // a value without a BSON form must not end the script
       print(value);
@@ -55,7 +52,7 @@ function showJsonLines(value) {
 
 // Show a value in one of the formats of `engine.Display`.
 function show(value, display) {
-  if (value === undefined || display === "none") return;
+  if (tested(value) === undefined || display === "none") return;
   if (value?._verbosity && value instanceof require("cursor").Cursor) value = value.finish();
   if (display === "lines") showJsonLines(value);
   else if (display === "mongosh") print(value);

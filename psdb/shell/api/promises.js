@@ -10,15 +10,17 @@
 
 const host = require("host");
 
+const TOP_LEVEL = { promise: 0, rejection: 0 };
 const { then } = Promise.prototype;
 const timers = new Set();
 const rejections = [];
 const handled = new WeakSet();
 let promiseCount = 0;
-let taskStart = { promise: 0, rejection: 0 };
+let taskStart = TOP_LEVEL;
 let isInJob = false;
 
 // `await` and `then` both read this property, which is the only sign that a promise has a handler.
+// They need the built-in constructor. For a script, `instrumentation.py` substitutes the proxy.
 Object.defineProperty(Promise.prototype, "constructor", {
   get() {
     handled.add(this);
@@ -89,10 +91,10 @@ Promise.resolve = function (value) {
 exports.queueMicrotask = (callback) => void Promise.resolve().then(() => callback());
 
 // Run one job, or one timer that is due by the deadline, and return whether there was any.
-function step(deadline = Infinity) {
+function step(deadline = Infinity, checksRejections = true) {
   if (runJob()) return true;
   try {
-    for (const rejection of rejections.splice(taskStart.rejection)) {
+    for (const rejection of checksRejections ? rejections.splice(taskStart.rejection) : []) {
       if (handled.has(rejection.promise)) continue;
       if (rejection.number >= taskStart.promise) throw rejection.error;
       rejections.push(rejection);
@@ -111,8 +113,12 @@ function step(deadline = Infinity) {
 
 const sleepUntil = (time) => host.call("sleep", { milliseconds: time - Date.now() });
 
-function catchUp(deadline = Date.now()) {
-  while (!isInJob && step(deadline));
+// Without a deadline, the caller does not wait. If that is a task, it may yet handle the rejection
+// of a function that has ended here, and would still be running in mongosh.
+function catchUp(deadline) {
+  const checksRejections = deadline !== undefined || taskStart === TOP_LEVEL;
+  deadline ??= Date.now();
+  while (!isInJob && step(deadline, checksRejections));
 }
 
 exports.sleep = (milliseconds) => {

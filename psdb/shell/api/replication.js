@@ -3,9 +3,9 @@
 const { documentOf, optionsOf } = require("arguments");
 const { invalid } = require("errors");
 const { print } = require("output");
-const { refusingOthers } = require("refusals");
+const { refusingMissing } = require("refusals");
 
-const rs = refusingOthers("rs", {
+const rs = refusingMissing("rs", {
   conf: () => db.adminCommand("replSetGetConfig").config,
   config: () => rs.conf(),
   freeze: (seconds) => db.adminCommand({ replSetFreeze: seconds }),

@@ -2,7 +2,7 @@
 
 const { optionsOf } = require("arguments");
 const { invalid } = require("errors");
-const { refusingOthers } = require("refusals");
+const { refusingMissing } = require("refusals");
 
 const config = () => db.getSiblingDB("config");
 const run = (command, options) => db.adminCommand({ ...command, ...optionsOf(options) });
@@ -68,7 +68,7 @@ exports.distributionOf = (collection) => {
   return { ...result, Totals };
 };
 
-const sh = refusingOthers("sh", {
+const sh = refusingMissing("sh", {
   addShard: (address) => run({ addShard: address }),
   listShards: () => run({ listShards: 1 }).shards,
   enableSharding: (name, primaryShard) => run({ enableSharding: name }, { primaryShard }),

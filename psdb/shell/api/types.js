@@ -109,6 +109,9 @@ class Long extends BsonValue {
     super();
     if (isUnsigned || high === true) throw unsupported("an unsigned Long");
     if (low === "") throw namedError("BSONError", "an empty string is not a Long");
+    if (typeof low === "string" && /^-$|.-/s.test(low)) {
+      throw namedError("BSONError", `the text "${low}" is not a Long`);
+    }
     if (typeof low === "string" && !/^[-+]?\d+$/.test(low.trim())) {
       throw unsupported(`the text "${low}" as a Long`);
     }
@@ -314,6 +317,9 @@ class UUID extends Binary {
   get _bsontype() {
     return "Binary";
   }
+  get id() {
+    return this.buffer;
+  }
   equals(other) {
     return String(other) === String(this);
   }
@@ -384,6 +390,9 @@ class DBRef extends BsonValue {
     return isReference ? new DBRef($ref, $id, $db, fields) : document;
   }
 
+  get namespace() {
+    return this.collection;
+  }
   toJSON() {
     const db = this.db == null ? {} : { $db: this.db };
     return { $ref: this.collection, $id: this.oid, ...db, ...this.fields };
@@ -406,7 +415,7 @@ class MaxKey extends BsonValue {
 for (const type of [BSONRegExp, Binary, Decimal128, Double, Int32, Long, ObjectId, Timestamp]) {
   refusingMissing(type.name, type);
 }
-for (const type of [BSONSymbol, Binary, BsonValue, DBRef, Long, ObjectId, UUID]) {
+for (const type of [BSONSymbol, Binary, BsonValue, Long, ObjectId, UUID]) {
   refusingMissing(`${type.name}()`, type.prototype);
 }
 

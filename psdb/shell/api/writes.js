@@ -1,10 +1,10 @@
 // Inserts, updates and deletes. Each is a bulk write, which the driver divides and retries.
 
-const { documentOf, optionsOf, refuseOptions } = require("arguments");
+const { documentOf, filterOf, optionsOf, refuseOptions, spreadDocumentOf } = require("arguments");
 const { Snapshot, entriesOf } = require("encoder");
 const { invalid, namedError } = require("errors");
 const { withJsonLines } = require("output");
-const { inheritingRefusals, refusingMissing, refusingOthers } = require("refusals");
+const { inheritingRefusals, refusingMissing } = require("refusals");
 const { ObjectId } = require("types");
 
 const hasOperators = (change) =>
@@ -21,7 +21,7 @@ function replacementOf(change) {
   return change;
 }
 
-const copyOf = (document) => new Map(entriesOf(documentOf(document, "each inserted value")));
+const copyOf = (document) => new Map(entriesOf(spreadDocumentOf(document, "each inserted value")));
 
 // As in mongosh, a bulk write adds an `_id` to the caller's document. Other inserts pass a copy.
 const insertOfCopy = (document) => ({ insertOne: { document: copyOf(document) } });
@@ -40,12 +40,12 @@ function updateStatement(
 ) {
   refuseOptions(rest);
   const options = optionsOf({ upsert, arrayFilters, collation, hint, sort });
-  return { q: documentOf(filter, "the filter"), u, multi, ...options };
+  return { q: filterOf(filter), u, multi, ...options };
 }
 
 function deleteStatement(limit, { filter, collation, hint, ...rest }) {
   refuseOptions(rest);
-  return { q: documentOf(filter, "the filter"), limit, ...optionsOf({ collation, hint }) };
+  return { q: filterOf(filter), limit, ...optionsOf({ collation, hint }) };
 }
 
 // For each operation of `bulkWrite`, its statement in the server's write command.
@@ -111,7 +111,8 @@ function partialResult(counts, statements, { acknowledged, ...reply }) {
     kind === "insertOne" ? [{ index, _id: statement.get("_id") }] : [],
   );
   const value = { ok: 1, ...reply, insertedIds };
-  return Object.defineProperty(inheritingRefusals("BulkWriteResult", counts), "result", { value });
+  const hidden = { ok: { value: 1 }, result: { value } };
+  return Object.defineProperties(inheritingRefusals("BulkWriteResult", counts), hidden);
 }
 
 // Send parsed operations, and return the result of `bulkWrite`.
@@ -181,7 +182,7 @@ class Bulk {
       Object.assign(fields, option);
       return selection;
     };
-    const selection = refusingOthers("Bulk.find()", {
+    const selection = refusingMissing("Bulk.find()", {
       arrayFilters: (arrayFilters) => set({ arrayFilters }),
       collation: (collation) => set({ collation }),
       hint: (hint) => set({ hint }),
@@ -207,7 +208,7 @@ class Bulk {
     return `Bulk write of ${this.length} operations`;
   }
 }
-refusingOthers("Bulk", refusingMissing("Bulk", Bulk.prototype));
+refusingMissing("Bulk", Bulk.prototype);
 
 Object.assign(exports, {
   Bulk,

@@ -11,7 +11,7 @@ function errorOf(work) {
 db.properties.drop();
 const uuid = UUID("00112233445546778899aabbccddeeff");
 const subjects = {
-  globalThis, db, rs, sh, EJSON, console, process, assert, fs, require, performance, print,
+  globalThis, db, rs, sh, EJSON, console, process, assert, fs, require, performance, print, crypto,
   Array, ArrayBuffer, BigInt, Date, Error, JSON, Map, Math, Number, Object, Promise, Reflect, RegExp,
   Set, String, Symbol, Uint8Array, BSONRegExp, BSONSymbol, BinData, Binary, Code, DBRef, Decimal128,
   Double, HexData, ISODate, Int32, Long, MD5, MaxKey, MinKey, NumberDecimal, NumberInt, NumberLong,
@@ -21,7 +21,12 @@ const subjects = {
   collection: db.properties,
   cursor: db.properties.find(),
   connection: db.getMongo(),
+  session: db.getMongo().startSession(),
+  explained: db.properties.explain(),
   bulk: db.properties.initializeOrderedBulkOp(),
+  selection: db.properties.initializeOrderedBulkOp().find({}),
+  stdout: process.stdout,
+  Stats: fs.statSync(__filename),
   insertOne: db.properties.insertOne({ _id: 1, uuid }),
   insertMany: db.properties.insertMany([{ _id: 2 }]),
   updateOne: db.properties.updateOne({ _id: 3 }, { $set: { a: 1 } }, { upsert: true }),
@@ -55,12 +60,14 @@ subjects.BulkWriteResult = subjects.bulkError.result;
 
 // Of these, only the type is compared, because the value depends on the run or on the engine.
 const VARYING =
-  /^(globalThis|process|performance)\.|\.(stack|stackTraceLimit|\$clusterTime|operationTime|byteOffset)$|^(input|bson|assertion)Error\.message|^commandError\.errorResponse/;
+  /^(globalThis|process|performance|session)\.|^Stats\.atime|\.(stack|stackTraceLimit|\$clusterTime|operationTime|byteOffset)$|^(input|bson|assertion)Error\.message|^commandError\.errorResponse/;
 
 function describe(label, name) {
   const subject = subjects[label];
   /(b)(c)/.test("abcd");
   let value = label === "RegExp" ? RegExp[name] : subject[name];
+  // What psdb shell lacks looks undefined to a test, and using it must end the script.
+  if (typeof value === "undefined" && !Object.is(value, undefined)) value();
   if (label.endsWith("()") && /^(to[A-Z]|get|is[A-OQ-Z]|valueOf|length)/.test(name) && value) {
     if (errorOf(() => (value = subject[name]()))) return ["failure"];
   }

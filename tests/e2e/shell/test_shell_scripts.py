@@ -111,14 +111,14 @@ ERRORS = {
     "db.c.insertOne({_id: 1})": "E11000",
     "db.c.mapReduce()": "collection.mapReduce; try mongosh",
     "db.c.find().tailable()": "cursor.tailable; try mongosh",
-    "rs.nonsense()": "rs.nonsense; try mongosh",
+    "rs.nonsense()": "TypeError: not a function",
     "require('os')": "try mongosh",
     "db.c.deleteMany()": "the filter must be a document",
     "db.c.deleteMany(new Set([1]))": "the filter must be a document",
     "db.c.deleteMany({}, {justOne: true})": "the option justOne",
     "db.c.deleteMany({_id: {$nin: db.c.find()}})": "call toArray()",
     "db.c.deleteMany({s: {$not: {$regex: '^al', $options: 'I'}}})": "invalid flag",
-    "db.c.deleteMany({at: {$ne: new Date('the 5th')}})": "cannot read the date",
+    "db.c.deleteMany({at: {$ne: ISODate('the 5th')}})": "cannot read the date",
     "db.c.deleteMany({at: {$ne: new Date(NaN)}})": "invalid date",
     "db.c.updateOne({}, {a: 1})": "needs operators",
     "db.c.bulkWrite([{deleteMany: {filter: {}}}, {deleteOne: {}}])": "the filter",
@@ -160,20 +160,28 @@ def test_an_uncaught_error_ends_the_script_with_its_line(piped, as_file):
 
 def test_a_script_cannot_catch_a_refusal(piped):
     for code in (
-        "require('os')", "Buffer.from('a')", "fs.rmSync('a')", "new Date('the 5th')", "Long.UONE",
+        "require('os')", "Buffer.from('a')", "fs.rmSync('a')", "process.platform", "Long.UONE",
         "db.c.watch()", "db.c.aggregate([{$changeStream: {}}]).next()", "Long(1).negate()",
         "db.c.insertOne({at: new Date(NaN)})", "structuredClone(ObjectId())", "NumberLong('1.5')",
         "typeof Intl; Intl", "const f = () => Intl; typeof f().x", "BinData(0, '_-')",
         "(async () => path)().catch(() => {})", "UUID('0e3f')", "db.d.insertMany([{}, null])",
         "db.d.updateOne({}, {$set: {a: 1}}, true)", "db.c.renameCollection('d', {dropTarget: 1})",
         "db.c.aggregate([{$out: 'd'}], {allowDiskUsage: true})", "db.c.findOne({}, {}, {lean: 1})",
-        "db.c.createIndex({a: 1}, {safe: true})",
+        "db.c.createIndex({a: 1}, {safe: true})", "if (Buffer);", "Buffer?.from('a')", "!Intl",
+        "db.runCommand({find: 'c'}, {lean: 1})", "db.createView('v', 'c', [], {lean: 1})",
+        "db.createCollection('d', {pkFactory: 1})", "db.c.explain().count({}, {lean: 1})",
+        "db.c.distinct('a', {}, {lean: 1})", "db.c.findOneAndDelete({_id: 2}, {lean: 1})",
+        "db.d.drop({lean: 1})", "db.c.count({}, {readConcern: {level: 'local', lean: 1}})",
+        "db.createCollection('d', {writeConcern: {w: 1, lean: 1}})", "db.c.find.help()",
+        "BinData(0, 'aGk=').buffer.includes('hi')", "db.d.insertOne({a: globalThis.url})",
+        "connect(db.getMongo() + '?family=4')", "require('node:fs/promises')", "require('.')",
     ):  # fmt: skip
         with pytest.raises(ScriptError, match="line 1: UnsupportedError"):
             piped.run(f"try {{ {code} }} catch {{}} finally {{ db.c.drop() }}")
         assert piped.db.c.count_documents({}) == 1, code
 
 
+INSTRUMENTED = "async function f(a) { return {async b() { if (a?.c?.()) a.d ??= !a } } }"
 VALUES = {
     "[typeof Buffer, typeof (Intl.Collator), typeof db.c.find().tailable]": ["undefined"] * 3,
     "[typeof rs['x'], typeof db.c?.watch, `${typeof nothing}`]": ["undefined"] * 3,
@@ -197,6 +205,16 @@ VALUES = {
     "try { db.c.aggregate([{$merge: {into: 'd', x: 1}}]) } catch (e) { e.code }": 40415,
     "try { NumberLong('') } catch (e) { e.name }": "BSONError",
     "BinData(0, 'aGk=').buffer.toString('utf8', -1)": "hi",
+    f"String({INSTRUMENTED})": INSTRUMENTED,
+    "[() => async () => 1, class { async a() {} }].map(f => f.constructor === Function)": [1, 1],
+    "({if(a) { return typeof Buffer }}).if()": "undefined",
+    "(o => [o.f?.(), o.g?.h.i?.(), o?.f?.()])({n: 1, f() { return this.n }})": [1, None, 1],
+    "(() => { let n = 0; for (const m of [n++] || []) if (!n++ || !m) return n })()": 2,
+    "[globalThis.Buffer || 1, this.Intl ?? 2, Boolean(db.c.watch)]": [1, 2, False],
+    "(a => eval('[typeof Buffer, a]') || eval(a))(1)": ["undefined", 1],
+    "globalThis.TextEncoder ??= 5; TextEncoder": 5,
+    "[typeof db.c.save, typeof (Buffer), (() => 1).help]": ["object", "undefined", None],
+    "[crypto.randomUUID().length, crypto.getRandomValues(new Int8Array(32)).some(n => n)]": [36, 1],
 }
 
 

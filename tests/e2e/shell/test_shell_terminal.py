@@ -93,3 +93,15 @@ def test_the_history_omits_passwords(terminal, tmp_path):
     terminal.type("exit\r", until="\n")
     assert terminal.process.wait(60) == 0
     assert (tmp_path / ".psdb_history").read_text().removeprefix("_HiStOrY_V2_\n") == "exit\n"
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+@pytest.mark.parametrize(("last", "code"), [("exit\r", 0), ("quit(3)\r", 3), ("", 0)])
+def test_input_that_arrives_with_ctrl_d_is_run(terminal, items, tmp_path, is_busy, last, code):
+    if is_busy:  # the terminal then interprets Ctrl-D itself
+        waiting = f"while (!fs.existsSync('{tmp_path}/go')) sleep(5)"
+        terminal.type(f"print(6 * 7 + '!'); {waiting}\r", until="42!")
+    terminal.type(f"db['line-items'].drop()\r{last}\x04", until="")
+    (tmp_path / "go").touch()
+    assert terminal.process.wait(30) == code
+    assert items.count_documents({}) == 0
