@@ -16,7 +16,7 @@ from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
 from psdb.cli.messages import print_error
 from psdb.cli.passwords import without_passwords
 from psdb.cli.server_options import DEFAULT_PORTS, add_servers, add_up
-from psdb.cli.tool_options import add_tools
+from psdb.cli.tool_options import add_tools, resolve_watch
 from psdb.launch import first_user
 from psdb.launch.shape import Shape
 from psdb.paths import with_home_expanded
@@ -97,6 +97,8 @@ def parse(
         options, rest = parser.parse_known_args(argv)
         if options.command == "shell":
             rest = shell_options.resolve(options, rest)
+        if options.command == "status":
+            resolve_watch(options)
         if options.command == "up":
             options.first_user = first_user.from_environment(os.environ)
             options.auth = options.auth or options.first_user is not None

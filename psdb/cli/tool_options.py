@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import re
 from typing import Any, Final
 
 from psdb.cli import argument_types as types
@@ -11,10 +12,13 @@ from psdb.cli.shell_options import add_shell_flags
 from psdb.cli.tls_options import add_tool_flags
 from psdb.cli.transfer_options import add_dbpath, add_export_flags, add_import_flags
 from psdb.recovery.times import parse_limit
+from psdb.tools.addresses import addresses_of
 from psdb_base.mongodb_versions import CHOICES, FLAG, LATEST
 
 DEFAULT_URI: Final = "mongodb://127.0.0.1:27017/"
 _DEFAULT_ADDRESS: Final = "127.0.0.1:27017"
+_WATCH_SECONDS: Final = 2.0
+_DURATION: Final = re.compile(r"[\d.,]+(?:ms|s|m|h)|\d+,\d+|")
 
 
 class _DefaultSeeds(tuple[str, ...]):
@@ -219,12 +223,21 @@ def _add_status(commands: Any) -> None:
     )
     parser.add_argument(
         "--watch",
-        type=float,
         nargs="?",
-        const=2.0,
+        const=_WATCH_SECONDS,
         metavar="SECONDS",
         help="refresh at this interval until interrupted (default: %(const)g)",
     )
+
+
+def resolve_watch(options: argparse.Namespace) -> None:
+    """Convert the value of `--watch`. argparse also gives it an address that follows the flag."""
+    try:
+        options.watch = None if options.watch is None else float(options.watch)
+    except ValueError:
+        if not isinstance(options.addresses, _DefaultSeeds) or _DURATION.fullmatch(options.watch):
+            raise ValueError(f"argument --watch: expected seconds, not '{options.watch}'") from None
+        options.addresses, options.watch = addresses_of(options.watch), _WATCH_SECONDS
 
 
 def _add_dashboard(commands: Any) -> None:

@@ -268,5 +268,18 @@ def test_a_tilde_in_a_path_is_the_home_unless_the_path_exists(tmp_path, monkeypa
     assert (options.out, options.served_directory) == ("/home/ann/a", "/home/ann/b")
 
 
+def test_watch_takes_an_interval_or_is_followed_by_the_address(capsys) -> None:
+    for words, seconds in (
+        ("--watch db:1", 2), ("db:1 --watch", 2), ("--watch 0.5 db:1", 0.5), ("db:1 --watch=3", 3),
+        ("--watch mongodb://db:1/ --json", 2), ("db:1", None),
+    ):  # fmt: skip
+        options = parse(["status", *words.split()])
+        assert (options.addresses, options.watch) == (["db:1"], seconds)
+    for words in ("--watch 5s", "--watch db:1 db:2", "--watch db:port"):
+        with pytest.raises(SystemExit, match="2"):
+            parse(["status", *words.split()])
+        assert words.split()[1] in capsys.readouterr().err
+
+
 def test_a_mongodb_version_can_have_a_patch_number() -> None:
     assert parse(["up", "--mongodb-version", "7.0.14"]).parameters == {"mongodbVersion": "7.0"}
