@@ -27,6 +27,7 @@ from psdb.cli.messages import print_error, print_line
 from psdb.recovery import catalog_log
 from psdb.recovery.catalog_log import CATALOG_CHANGES, CoordinatedChange
 from psdb.recovery.journals import Source, oldest_first, sources_in
+from psdb.recovery.orphans import Orphans, may_concern_orphans
 from psdb.recovery.times import cluster_text, wall_text
 from psdb_server.arguments.namespaces import OUT_PREFIX
 from psdb_store.errors import StorageDamagedError
@@ -198,10 +199,13 @@ def operations_in(logs: Sequence[MemberLog]) -> list[Operation]:
     for log in logs:
         for line in log.lines():
             name = commands.command_of(line) or commands.local_name(entry_times(line)[0])
-            if _may_be_listed(line, is_continued=name in log.continued):
+            if _may_be_listed(line, is_continued=name in log.continued) or may_concern_orphans(
+                line
+            ):
                 listing.add(
                     LogEntry.parse(line), (log, name) if commands.is_local(name) else name, log
                 )
+    listing.omit_orphans()
     found = [
         one for one in listing.operations.values() if one.name != "update" or one.documents > 1
     ]
@@ -224,6 +228,8 @@ class _Listing:
         self.operations: dict[Hashable, Operation] = {}
         self._coordinated = coordinated
         self._recent: dict[Hashable, tuple[int, Hashable]] = {}
+        self._orphans = Orphans()
+        self._drops: dict[bytes, tuple[Operation, str]] = {}
         for change in coordinated:
             if not change.may_fail:
                 self._note(self._outermost(change.began + 1, change.ns) or change)
@@ -242,12 +248,16 @@ class _Listing:
         at, effects = entry.span.first, entry.effects
         changes: Counter[tuple[str, str]] = Counter()
         for effect in effects if entry.kind != "prepare" else ():
+            coordinated = self._outermost(at, effect.ns) if effect.op == "c" else None
+            self._orphans.add(log, effect, is_coordinated=coordinated is not None)
             if (found := _change_of(effect)) is None:
                 continue
             name, ns, count = found
-            if name in CATALOG_CHANGES and (coordinated := self._outermost(at, effect.ns)):
+            if coordinated:
                 # The other shards log their parts as migrations, so that change streams skip them.
                 self._note(coordinated).changes[name, ns] += count
+                if name == "drop":
+                    self._drops[bytes(effect.uuid)] = self._note(coordinated), ns
             elif effect.by not in _AUTOMATIC:
                 changes[name, ns] += count
         if not changes:
@@ -261,6 +271,11 @@ class _Listing:
         operation.changes.update(changes)
         operation.is_transaction |= effects[0].by == "commitTransaction" or entry.kind == "commit"
         operation.is_approximate |= entry.format < WITH_COMMANDS
+
+    def omit_orphans(self) -> None:
+        """Correct the sizes of the drops, once all logs are added."""
+        for uuid, (operation, ns) in self._drops.items():
+            operation.changes["drop", ns] -= self._orphans.count(uuid)
 
     def _guess_command(
         self, entry: LogEntry, command: Hashable, log: MemberLog, changes: Iterable[Hashable]

@@ -9,7 +9,7 @@ from pymongo import MongoClient, UpdateOne
 import psdb
 from e2e.cluster.up import Cluster
 from e2e.docs.code_blocks import blocks
-from support.backup_kit import good
+from support.backup_kit import good, up
 from support.backup_kit import psdb as tool
 from support.errors import code_of
 from support.manual_cluster import SETS, ByHand, fill, good_documents, rows_of
@@ -244,3 +244,26 @@ def test_each_command_is_listed_once_with_the_time_before_its_first_effect(tmp_p
         with psdb.open(new) as client:
             assert good_documents(client) == 20000
             assert client.shop.o.count_documents({"single": 1}) == 1
+
+
+@pytest.mark.workload
+def test_the_size_of_a_sharded_drop_omits_orphans(tmp_path):
+    with up(tmp_path, "--shards", "2") as uri, MongoClient(uri) as client:
+        run = client.admin.command
+        run("enableSharding", "s", primaryShard="shard0")
+        for name in ("waiting", "deleted", "resharded", "with_database"):
+            ns = f"s.{name}"
+            run("shardCollection", ns, key={"_id": 1})
+            client.s[name].insert_many({"_id": n, "k": n} for n in range(100))
+            key = "k" if name == "resharded" else "_id"
+            if name == "resharded":
+                run("reshardCollection", ns, key={"k": 1}, numInitialChunks=1)
+            run("split", ns, middle={key: 60})
+            uuid = client.config.collections.find_one({"_id": ns})["uuid"]
+            owner = client.config.chunks.find_one({"uuid": uuid, f"min.{key}": 60})["shard"]
+            to = {"shard0": "shard1", "shard1": "shard0"}[owner]
+            run("moveChunk", ns, find={key: 70}, to=to, _waitForDelete=name == "deleted")
+            client.s[name].delete_many({key: {"$in": [1, 99]}})
+            client.drop_database("s") if name == "with_database" else client.s[name].drop()
+    rows = rows_of(good("journal", str(tmp_path), "--operation=drop"))
+    assert [row[3] for row in rows] == ["98"] * 4
