@@ -130,7 +130,11 @@ def add_import_flags(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="check the input and print the first documents, without contacting a server",
     )
-    add("--type", choices=("csv", "json", "tsv"), help="format of a text file (default: detected)")
+    add(
+        "--type",
+        choices=("csv", "json", "psdb", "tsv"),
+        help="format of a text file (default: detected); psdb is a file of a data directory",
+    )
     add(
         "--encoding",
         metavar="NAME",

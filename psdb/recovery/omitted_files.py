@@ -9,22 +9,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from psdb.launch.data_directory import DISK
 from psdb_store.files.inventory import data_paths, file_number
 from psdb_store.repair.intact_lines import intact_lines
-
-_DOCUMENTS: Final = (
-    'def inner: until(endswith("}"); .[:-1]) | .[(.[1:] | index("{")) + 1:-1]; '
-    "reduce (inputs | [., fromjson?]) as [$text, $line] ({}; "
-    r'if $line.rid then .["\($line.rid)"] = ($text | inner | '
-    'if $line.o["$psdbExact"] and $line.o.readable then inner else . end) '
-    r'elif $line.gone then del(.["\($line.gone)"]) else . end) | .[]'
-)
-"""The `jq` program that prints a file's documents. It copies text, because `jq` rounds numbers."""
 
 
 class OmittedFile(NamedTuple):
@@ -40,11 +31,11 @@ class OmittedFile(NamedTuple):
     def advice(self, kept: Path, destination: list[str]) -> str:
         """Return how to import it, once the member's old files are in `kept`."""
         file = kept / self.path if (kept / self.path).exists() else self.member / self.path
-        extract = shlex.join(["jq", "-nRr", _DOCUMENTS, str(file)])
         # A separate collection keeps outdated documents from mixing with the repaired ones.
         name = f"{self.ns}_{file_number(self.path)}"
-        load = shlex.join(["psdb", "import", *destination, "-d", "recovered", "-c", name])
-        return f"to import the omitted file of {self.ns}, run:\n  {extract} | {load}"
+        target = [*destination, "-d", "recovered", "-c", name]
+        command = shlex.join(["psdb", "import", *target, "--type", "psdb", str(file)])
+        return f"to import the omitted file of {self.ns}, run:\n  {command}"
 
 
 def omitted_files(member: Path, is_used: Callable[[str], bool]) -> list[OmittedFile]:

@@ -147,7 +147,8 @@ def _layout(found: Classification, sets: dict[str, SetRepair]) -> Layout:
 def _report(found: Classification, one: SetRepair, *, dry_run: bool) -> None:
     for salvage in one.rebuilt_states:
         for finding in salvage.findings:
-            print_line(finding)
+            if not any(_repeats(finding, fault.message) for fault in found.faults):
+                print_line(finding)
         count = sum(len(salvage.records[bytes(c.uuid)]) for c in salvage.catalog.all())
         verb = "a repair would keep" if dry_run else "keeping"
         print_line(f"{salvage.dbpath}: {verb} {count} documents")
@@ -155,6 +156,11 @@ def _report(found: Classification, one: SetRepair, *, dry_run: bool) -> None:
         print_line(file.finding())
     for name in one.to_empty if dry_run else ():
         print_line(f"{found.path / name}: a repair would move it aside")
+
+
+def _repeats(finding: str, message: str) -> bool:
+    """Return whether a finding says that a file or a line is damaged, as a fault has said."""
+    return message.startswith(finding.removesuffix("the line is damaged"))
 
 
 def _carry_out(found: Classification, sets: dict[str, SetRepair]) -> dict[Path, Path]:

@@ -23,16 +23,9 @@ from psdb_world.ports import Disk
 
 KEPT: Final = "unlisted"
 _LINE_START: Final = b'{"c":"'
-# The command copies each document as text, because `jq` would print the double 1.0 as 1.
 _REMEDY: Final = (
     "The server reads only what it has written itself. To add these documents, run: "
-    """jq -nRr 'def inner: until(endswith("}"); .[:-1]) | .[(.[1:] | index("{")) + 1:-1]; """
-    """reduce (inputs | [., fromjson?] | select(.[1])) as [$t, $l] ({}; if $l.c and $l.rid then """
-    """.[$l.rid | tostring] = ($t | inner | """
-    """if $l.o["$psdbExact"] and $l.o.readable then inner else . end) """
-    """elif $l.c and $l.gone then del(.[$l.gone | tostring]) elif $l.c and $l.psdb then . """
-    """else .n += 1 | .["+" + (.n | tostring)] = $t end) | del(.n) | .[]' FILE """
-    "| psdb import -d DATABASE -c COLLECTION"
+    "psdb import --type psdb -d DATABASE -c COLLECTION FILE"
 )
 _JOURNAL_REMEDY: Final = (
     "The journal does not continue this segment. To read the documents in it, run: "

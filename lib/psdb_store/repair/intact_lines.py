@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from itertools import islice, pairwise
 from typing import Any, Final
@@ -34,7 +34,12 @@ def intact_lines(
 
     `report` receives the number and the text of each other line.
     """
-    for number, line in enumerate(_lines(disk, path, size), 1):
+    return intact_among(_lines(disk, path, size), report)
+
+
+def intact_among(lines: Iterable[bytes], report: Callable[[int, bytes], None]) -> Iterator[bytes]:
+    """Like `intact_lines`, for the lines of any source."""
+    for number, line in enumerate(lines, 1):
         if has_valid_checksum(line):
             yield line
         elif line.strip(b" "):  # a journal may end in padding

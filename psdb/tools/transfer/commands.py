@@ -87,7 +87,7 @@ def _import(flags: argparse.Namespace) -> int:
                 _report_result(flags, result, checked)
             raise
         _report_result(flags, result, checked)
-    return EXIT_FAILED if result.failed else 0
+    return EXIT_FAILED if result.failed or checked.damaged_lines else 0
 
 
 def _input_path(flags: argparse.Namespace) -> Path | None:
@@ -167,7 +167,7 @@ def _dry_run(flags: argparse.Namespace, checked: CheckedInput) -> int:
 
 
 def _report_result(flags: argparse.Namespace, result: LoadResult, checked: CheckedInput) -> None:
-    for error in result.errors:
+    for error in (*checked.damaged_lines, *result.errors):
         is_duplicate = error.message.startswith("E11000") and flags.mode in (None, "insert")
         remedy = "; to replace existing documents, add --mode upsert" if is_duplicate else ""
         _report(flags, f"{error}{remedy}")
@@ -179,6 +179,8 @@ def _report_result(flags: argparse.Namespace, result: LoadResult, checked: Check
     line += f"{result.failed} document(s) failed to {verb}."
     if result.unchanged:
         line += f" {result.unchanged} document(s) were already up to date."
+    if checked.damaged_lines:
+        line += f" {len(checked.damaged_lines)} line(s) were damaged."
     remaining = checked.count - result.written - result.failed
     if remaining and flags.mode != "delete":
         line += f" The import stopped with {remaining} document(s) unconfirmed."

@@ -11,7 +11,7 @@ from typing import Literal
 class ReadOptions:
     """How to turn an input file into documents."""
 
-    format: Literal["csv", "json", "tsv"] | None = None
+    format: Literal["csv", "json", "psdb", "tsv"] | None = None
     """Workbooks are always recognized by their content."""
     encoding: str | None = None
 

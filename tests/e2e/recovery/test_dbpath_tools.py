@@ -199,9 +199,8 @@ def test_documents_expire_only_while_an_application_uses_the_directory(tmp_path,
         wait_until(lambda: not expires(client), "the end of expiry")
 
 
-@pytest.mark.skipif(not shutil.which("jq"), reason="needs jq")
 def test_the_logged_command_imports_what_startup_has_set_aside(tmp_path):
-    typed = [{"_id": 97, "é{": [1.0, 2**60 + 1]}, {"_id": 98, "f": 2.0, "a": {"$x": "é"}}]
+    typed = [{"_id": 97, "é{": [1.0, 2**60 + 1]}, {"_id": 98, "f": 2.0, "a": {"$oid": "a" * 24}}]
     with psdb.open(tmp_path) as client:
         fill(client)
         client.test.c.insert_many(typed)
@@ -213,10 +212,10 @@ def test_the_logged_command_imports_what_startup_has_set_aside(tmp_path):
         client.test.c.drop()
     for line in map(json.loads, (tmp_path / "embedded.log").read_text().splitlines()):
         if line["id"] == 7100070:
-            command = line["attr"]["remedy"].partition("run: ")[2].partition(" | psdb import")[0]
-            words = shlex.split(command.replace("FILE", line["attr"]["file"]))
-            text = subprocess.check_output(words, text=True)
-            assert tool("import", "--dbpath", tmp_path, "-c", "c", text=text).returncode == 0
+            names = {"DATABASE": "test", "COLLECTION": "c", "FILE": line["attr"]["file"]}
+            words = shlex.split(line["attr"]["remedy"].partition("run: psdb")[2])
+            words = [names.get(word, word) for word in words]
+            assert tool(*words, "--dbpath", tmp_path).returncode == 0
     with psdb.open(tmp_path) as client:
         found = list(client.test.c.find({"_id": {"$gt": 90}}).sort("_id"))
     added = [{"_id": 99}, {"_id": 100}]

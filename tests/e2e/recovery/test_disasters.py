@@ -2,8 +2,6 @@
 
 import os
 import shutil
-import subprocess
-import sys
 import time
 
 import pytest
@@ -14,7 +12,6 @@ import psdb
 from psdb.launch import activity
 from support.backup_kit import good, up
 from support.backup_kit import psdb as tool
-from support.forking import run_psdb
 from support.recovery_kit import count, insert, snapshot
 from support.replication_kit import Replicas
 from support.servers import Server
@@ -155,24 +152,3 @@ def test_progress_in_a_log_postpones_the_time_limit(tmp_path, monkeypatch):
         with log.open("ab") as file:
             file.write(line)
         assert patience.has_run_out() is has_run_out
-
-
-@pytest.mark.workload
-@pytest.mark.skipif(not shutil.which("jq"), reason="needs jq")
-def test_a_repair_says_how_to_import_a_file_that_it_leaves_out(tmp_path):
-    insert(other := tmp_path / "other", [1, 2**60 + 1])
-    with psdb.open(data := tmp_path / "my data") as client:
-        client.notes.n.insert_one({})
-    shutil.copytree(other / "shard0/data/shop", data / "shard0/data/shop")
-    shutil.rmtree(data / "shard0/data/notes")
-    assert (
-        "this file of shop.o is left out"
-        in run_psdb("repair", f"--dbpath={data}", "--dry-run").stdout
-    )
-    command = run_psdb("repair", f"--dbpath={data}").stdout.splitlines()[-1]
-    subprocess.run(
-        ["sh", "-c", f'psdb() {{ "$0" -m psdb "$@"; }}; {command}', sys.executable], check=True
-    )
-    with psdb.open(data) as client:
-        (name,) = client.recovered.list_collection_names()
-        assert client.recovered[name].distinct("_id") == [1, 2**60 + 1]

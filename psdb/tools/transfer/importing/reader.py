@@ -11,6 +11,7 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO, Final, TypeVar
 
+from psdb.tools.transfer import importing
 from psdb.tools.transfer.errors import Problem, TransferError, UsageError, listing
 from psdb.tools.transfer.extended_json.reader import JsonReader
 from psdb.tools.transfer.importing.rows import TableRow, decode_row, encode_cells
@@ -54,7 +55,7 @@ _OPTION_SCOPES: Final = {
     "delimiter": ("--delimiter", ("CSV or TSV",)),
     "encoding": ("--encoding", ("CSV or TSV", "JSON")),
     "fields": ("--fields", _TABLES),
-    "format": ("--type", ("CSV or TSV", "JSON")),
+    "format": ("--type", ("CSV or TSV", "JSON", "a data file")),
     "header_line": ("--headerline", _TABLES),
     "ignore_blanks": ("--ignoreBlanks", _TABLES),
     "json_array": ("--jsonArray", ("JSON",)),
@@ -72,7 +73,8 @@ class CheckedInput:
     """An input that has been read completely.
 
     Attributes:
-        errors: The documents that are too large to store. The others can still be loaded.
+        errors: The documents that are damaged or too large. The others can still be loaded.
+        damaged_lines: Those of the errors whose documents are not in the spool.
         columns: The columns of a table.
         remarks: Further phrases of the summary.
         cells: The cells of a table's rows, if `ReadOptions.keep_cells` is set.
@@ -86,6 +88,7 @@ class CheckedInput:
     remarks: list[str] = field(default_factory=list)
     warnings: list[Problem] = field(default_factory=list)
     errors: list[Problem] = field(default_factory=list)
+    damaged_lines: list[Problem] = field(default_factory=list)
     cells: DocumentSpool | None = None
     type_warnings: dict[str, list[Problem]] = field(default_factory=dict)
 
@@ -175,7 +178,9 @@ class _Checker:
 
     def run(self) -> None:
         file, checked = self._source.file, self._checked
-        if is_workbook(file):
+        if self._options.format == "psdb":
+            self._read_data_file()
+        elif is_workbook(file):
             self._check_options("a workbook")
             self._read_table(open_workbook(file, self._options))
         else:
@@ -185,6 +190,13 @@ class _Checker:
         if not checked.count:
             checked.warnings.append(Problem(None, "the input contains no documents"))
         checked.warnings.sort(key=lambda warning: warning.line or 0)
+
+    def _read_data_file(self) -> None:
+        self._check_options("a data file")
+        checked = self._checked
+        self._spool(importing.data_files.read_data_file(self._source.file, checked.damaged_lines))
+        checked.errors += checked.damaged_lines
+        checked.description = ["PSDB data file"]
 
     def _read_text(self) -> None:
         file, options = self._source.file, self._options
