@@ -68,9 +68,10 @@ function evaluate({ name, code, first_line: firstLine, path }, display, showsEac
   nextLine += code.split("\n").length;
   if (path) Object.assign(globalThis, { __dirname: path[0], __filename: path[1] });
   try {
-    // The inner `eval` is direct, and its declarations are still global.
+    // The inner `eval` is direct, and its declarations are still global. The constant spares
+    // each instrumented test a search of the scope.
     const text = stringify("\n".repeat(running.offset) + code);
-    return globalEval(`with (__shell.scope) eval(${text})`);
+    return globalEval(`with (__shell.scope) { const { __shell } = this; eval(${text}) }`);
   } finally {
     running = outer ?? running;
     if (outer) Object.assign(globalThis, { __dirname, __filename });

@@ -92,8 +92,9 @@ def test_only_the_last_intact_version_of_a_record_is_read(tmp_path):
         b'\n{"n": {"$numberInt": "5"}}\n',
         first.replace(b'"c"', b'"d"'),
         deletion_line(2).replace(b"gone", b"bone"),
+        b'{"o": {}, "c": "00000000", "rid": 1}\n',
         third[:-4],
     ]
-    assert _read(tmp_path / "file", *lines) == ([{"n": 4}, {"n": 2}, {"n": 5}], [9, 10, 11])
+    assert _read(tmp_path / "file", *lines) == ([{"n": 4}, {"n": 2}, {"n": 5}], [9, 10, 11, 12])
     with pytest.raises(TransferError, match="format"):
         _read(tmp_path / "file", seal(b'"psdb":"data","format":99}'))

@@ -20,8 +20,8 @@ from psdb_store.repair.intact_lines import intact_among
 from psdb_store.repair.scratch import Scratch, ScratchRecords
 from psdb_world.real import RealDisk
 
-_OF_SERVER: Final = re.compile(rb'^\{"c":"[0-9a-f]{8}"|","(?:rid":\d+,"o"|gone":\d+\}|psdb":")')
-"""A damaged line of the server still has one of these parts."""
+_OF_SERVER: Final = re.compile(rb'"c": ?"[0-9a-f]{8}"|","(?:rid":\d+,"o"|gone":\d+\}|psdb":")')
+"""A line of the server still has one of these parts if it is damaged or reformatted."""
 _LINE_NUMBER_BYTES: Final = 8
 
 
