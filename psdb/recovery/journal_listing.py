@@ -199,9 +199,7 @@ def operations_in(logs: Sequence[MemberLog]) -> list[Operation]:
     for log in logs:
         for line in log.lines():
             name = commands.command_of(line) or commands.local_name(entry_times(line)[0])
-            if _may_be_listed(line, is_continued=name in log.continued) or may_concern_orphans(
-                line
-            ):
+            if _may_be_listed(line, is_continued=name in log.continued):
                 listing.add(
                     LogEntry.parse(line), (log, name) if commands.is_local(name) else name, log
                 )
@@ -214,6 +212,8 @@ def operations_in(logs: Sequence[MemberLog]) -> list[Operation]:
 
 def _may_be_listed(line: bytes, *, is_continued: bool) -> bool:
     """Return False for most entries that are not destructive, without parsing them."""
+    if may_concern_orphans(line):
+        return True
     updates = line.count(b'{"op":"u"')
     if updates == 1:  # it counts only as a part of something larger
         is_old = entry_format(line) < WITH_COMMANDS

@@ -22,7 +22,7 @@ _TIME_MAX: Final = 10**8 * _UNITS_MS[0]
 _SECONDS: Final = r"(?P<second>[0-5]\d)(?:\.(?P<fraction>\d+))?"
 _OFFSET: Final = r"(?P<sign>[-+])(?P<hours>[01]\d|2[0-3]):?(?P<minutes>[0-5]\d)"
 _STANDARD: Final = (
-    r"(?P<year>\d{4}|[-+]\d{6})(?:-(?P<month>\d\d)(?:-(?P<day>\d\d))?)?"
+    r"(?P<year>\d{4}|[-+]\d{6})(?:-(?P<month>0[1-9]|1[0-2])(?:-(?P<day>0[1-9]|[12]\d|3[01]))?)?"
     rf"(?:T(?P<hour>\d\d):(?P<minute>[0-5]\d)(?::{_SECONDS})?(?P<zone>Z|{_OFFSET})?)?"
 )
 _ISO: Final = (
