@@ -105,6 +105,9 @@ class ConfigServers:
         """Return whether the router has reached no primary for `PATIENCE_SECONDS`."""
         return self._outage_seconds() >= PATIENCE_SECONDS
 
+    def reaches_only_secondaries(self) -> bool:
+        return self.has_lost_primary() and len(self.channel.failures()) < len(self.channel.pools())
+
     def _outage_seconds(self) -> float:
         return self.channel.outage_seconds() if isinstance(self.channel, ReplicaSetShard) else 0.0
 

@@ -28,6 +28,7 @@ from psdb_server.dispatch.operations import Operation
 
 _EVENTS_MAX: Final = 1000
 _SILENT_SECONDS: Final = 10
+_PAUSE_SECONDS: Final = 0.1
 
 
 class MergedEvents:
@@ -78,10 +79,18 @@ class MergedEvents:
         """The token below which the known shards have no more events."""
         return min(map(_high_water_mark, self._streams), default="")
 
+    @property
+    def _is_paused(self) -> bool:
+        """Whether events are held back, because no config primary can confirm the shards.
+
+        If no config server answers at all, the stream fails with a resumable error, as on mongos.
+        """
+        return self._ports.routing.config.reaches_only_secondaries()
+
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` events, or none if no event is ready."""
         self._ports.passthrough.attach(op)
-        while not self._has_reached_move:
+        while not self._has_reached_move and not self._is_paused:
             taken = self._take(min(count or _EVENTS_MAX, _EVENTS_MAX))
             if not taken:
                 return []
@@ -218,6 +227,10 @@ class MergedEvents:
             raise moved_error(self._move[1])
         if self.exhausted:
             return False
+        if self._is_paused:
+            await asyncio.sleep(min(milliseconds / 1000, _PAUSE_SECONDS))
+            op.check()
+            return milliseconds > 0
         if milliseconds <= 0:
             await self.check_shards()
             return False

@@ -338,7 +338,12 @@ class WriteBatch:
         except MongoError as error:
             if self._routing.invalidate_for(error, self.ns):
                 return writes, error
-            raise
+            if error.code != Code.FAILED_TO_SATISFY_READ_PREFERENCE:
+                raise
+            # As on mongos, the statements for other shards are unaffected.
+            row = {"code": error.code, "errmsg": error.message}
+            failed = range(1 if self.ordered else len(writes))
+            body = {"writeErrors": [{"index": index, **row} for index in failed]}
         return await self.record_reply(writes, body)
 
     async def _send(

@@ -221,7 +221,7 @@ async def test_a_slow_member_fails_no_request_within_the_limit(cluster, seconds,
             send(0, "admin", listShards=1),
         )
         await asyncio.sleep(seconds)
-    assert [reply["ok"] for reply in await replies] == [ok] * 4
+    assert [reply["ok"] and "writeErrors" not in reply for reply in await replies] == [ok] * 4
     if ok:
         assert {row["n"] for row in await cluster.inner.find_all(DB, {"find": "c"})} == {2}
 

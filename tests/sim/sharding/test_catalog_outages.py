@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from bson.int64 import Int64
 
 from psdb_base.errors import Code
 from psdb_router.catalog import routing_table
 from psdb_server.dispatch.error_labels import RESUMABLE_CHANGE_STREAM_ERROR
+from sim.client import statement_errors
 from sim.sharding.catalog_outages import READ_WRITE, error_of, scripted
 
 pytestmark = pytest.mark.slow
@@ -238,6 +240,55 @@ async def test_a_shared_read_does_not_hide_a_new_database(cluster):
     assert not earlier.done()
     assert await second.find_all("new", FIND) == [{"_id": 1}]
     await earlier
+
+
+@workload
+@scripted
+async def test_a_change_stream_pauses_without_a_config_primary(cluster):
+    client, session = await cluster.log_in(), {"lsid": cluster.admin.lsid}
+    stopped = cluster.config_servers()[:2]
+    cluster.stop_two_config_servers()
+    await asyncio.sleep(2)
+    opened = await client.command("shop", aggregate("orders", {"$changeStream": {}}) | session)
+    await client.command("shop", {"insert": "orders", "documents": [{"_id": 1}]})
+
+    async def next_keys():
+        get_more = {"getMore": opened["cursor"]["id"], "collection": "orders", **session}
+        events = (await client.command("shop", get_more))["cursor"]["nextBatch"]
+        return [event["documentKey"] for event in events]
+
+    start = cluster.loop.time()
+    assert [await next_keys() for _ in range(20)] == [[]] * 20
+    assert cluster.loop.time() - start == pytest.approx(20, abs=1)
+    await stopped[0].start()
+    assert [key for _ in range(10) for key in await next_keys()] == [{"_id": 1}]
+
+
+@workload
+@scripted
+async def test_a_write_to_a_shard_that_is_down_fails_its_statements(cluster):
+    """MongoDB 8.3 gives these replies."""
+    client = await cluster.log_in()
+    cluster.sets["b"][0].cut_power()
+    await asyncio.sleep(5)  # until the monitor notices
+    transaction = {"lsid": client.lsid, "txnNumber": Int64(1), "autocommit": False}
+    for name in ("orders", "items"):
+        insert = {"insert": name, "documents": [{"k": 101}, {"k": 102}]}
+        assert statement_errors(await client.command("shop", insert)) == [NO_MEMBER]
+        unordered = await client.command("shop", insert | {"ordered": False})
+        assert (unordered["n"], statement_errors(unordered)) == (0, [NO_MEMBER] * 2)
+        bulk = {"bulkWrite": 1, "ops": [{"insert": 0, "document": {"k": 101}}] * 2}
+        reply = await client.command("admin", bulk | {"nsInfo": [{"ns": f"shop.{name}"}]})
+        assert (reply["nErrors"], statement_errors(reply)) == (1, [NO_MEMBER])
+    mixed = {"insert": "items", "documents": [{"k": 101}, {"k": 201}], "ordered": False}
+    reply = await client.command("shop", mixed)
+    assert (reply["n"], [row["index"] for row in reply["writeErrors"]]) == (1, [0])
+    reply = await client.command("shop", {"delete": "items", "deletes": [{"q": {}, "limit": 0}]})
+    assert (reply["n"], statement_errors(reply)) == (3, [NO_MEMBER])
+    first = await client.command("shop", insert | transaction | {"startTransaction": True})
+    assert statement_errors(first) == [NO_MEMBER]
+    commit = client.command("admin", {"commitTransaction": 1, **transaction})
+    assert (await error_of(commit)).code == Code.NO_SUCH_TRANSACTION
 
 
 NOTHING = {"k": {"$in": []}}

@@ -47,7 +47,7 @@ def test_many_clients_share_the_routers_connections() -> None:
         reply = await clients[0].command("db", {"count": "c"})
         assert reply["n"] == 60
         assert cluster.shard.node is not None
-        assert cluster.shard.node.connection_counts()["current"] <= 21
+        assert cluster.shard.node.connection_counts()["current"] <= 22  # with the heartbeat's
 
     play(script)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -28,6 +28,8 @@ from psdb_server.dispatch.replies import document_elements, error_document
 from psdb_server.sessions.cursors import batch_size_of
 from psdb_server.sessions.transactions import check_namespace
 from psdb_wire.frames import BODY_AT, Message
+
+_COUNTS: Final = ("nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted")
 
 
 @pausable
@@ -59,7 +61,12 @@ async def bulk_write(request: Request[Router]) -> Any:
             for namespace, target in zip(namespaces, targets, strict=True)
             if target.routed is not None
         }
-        reply = await _forward_whole(request, targets, sources)
+        try:
+            reply = await _forward_whole(request, targets, sources)
+        except MongoError as error:
+            if error.code != Code.FAILED_TO_SATISFY_READ_PREFERENCE:
+                raise
+            return await _fail_operations(request, body, error)
         if reply is None or not _has_stale_rows(reply):
             return reply
         for namespace in namespaces:
@@ -81,6 +88,21 @@ def _decode_sequence(body: Document, message: Message, name: str) -> None:
     for other, documents in message.sequences:
         if other == name:
             body.setdefault(name, bson_codec.decode_all(documents))
+
+
+async def _fail_operations(request: Request[Router], body: Document, error: MongoError) -> RawReply:
+    """Give an error to each operation, or to the first if they are ordered, as mongos does."""
+    _decode_sequence(body, request.message, "ops")
+    if type(operations := body.get("ops")) is not list or not operations:
+        raise error
+    rows: list[Document] = []
+    counts = dict.fromkeys(_COUNTS, 0)
+    for index, operation in enumerate(operations[: 1 if body.get("ordered", True) else None]):
+        kind = "update" if type(operation) is dict and "update" in operation else "insert"
+        result = Result()
+        result.errors.append((index, error))
+        rows += _rows(kind, [Write(index, kind, {})], result, counts)
+    return await _reply(request, rows, counts)
 
 
 def _has_stale_rows(reply: bytes) -> bool:
@@ -112,9 +134,7 @@ async def _by_operation(request: Request[Router]) -> RawReply:
     passthrough = Passthrough.of(request)
     options = passthrough.command_fields("bulkWrite", "ops", "nsInfo", "cursor", "errorsOnly")
     rows: list[Document] = retain([])
-    counts = dict.fromkeys(
-        ("nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted"), 0
-    )
+    counts = dict.fromkeys(_COUNTS, 0)
     operations, namespaces = request.once(bulk_write_of)
     concern: Document = {}
     at = 0

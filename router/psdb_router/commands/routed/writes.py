@@ -137,8 +137,10 @@ def fails_statements(request: Request[Router], stopped: BaseException) -> bool:
     """Return whether an exception that ends a write is reported in `writeErrors`.
 
     As on mongos, this holds for `maxTimeMS` and `killOp` outside a transaction, whether the router
-    or a shard notices them first.
+    or a shard notices them first. It always holds for a set without a primary.
     """
+    if isinstance(stopped, MongoError) and stopped.code == Code.FAILED_TO_SATISFY_READ_PREFERENCE:
+        return True
     return request.op.transaction is None and (
         not isinstance(stopped, MongoError) or stopped.code in _STATEMENT_INTERRUPTIONS
     )
