@@ -19,10 +19,13 @@ _TURN_SECONDS: Final = 1.0
 
 
 def is_down(shard: Shard) -> bool:
-    """Return whether a shard is known to be unable to serve a request for its primary."""
-    failures = shard.failures()
-    # A replica set also lacks a primary before its first contact, but has no failures then.
-    return bool(failures) and (shard.lacks_primary() or len(failures) == len(shard.pools()))
+    """A replica set also lacks a primary before its first contact, but has no failures then."""
+    return shard.lacks_primary() and bool(shard.failures())
+
+
+def seems_down(shard: Shard) -> bool:
+    """Like `is_down`, but also for a standalone, whose last failure may be outdated."""
+    return is_down(shard) or 0 < len(shard.failures()) == len(shard.pools())
 
 
 async def first_answer(shards: Sequence[Shard], read: Callable[[Shard], Awaitable[T]]) -> T | None:
@@ -31,7 +34,7 @@ async def first_answer(shards: Sequence[Shard], read: Callable[[Shard], Awaitabl
     Returns None if there is no choice, or if no shard answers in its turn. The caller then waits
     for the first shard that is not down, since all may merely be slow.
     """
-    candidates = [shard for shard in shards if not is_down(shard)]
+    candidates = [shard for shard in shards if not seems_down(shard)]
     for shard in candidates if len(candidates) > 1 else ():
         try:
             async with asyncio.timeout(_TURN_SECONDS):

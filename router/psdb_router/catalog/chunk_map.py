@@ -35,7 +35,7 @@ class ChunkMap:
 
     Attributes:
         statements: The router's statement cache for the collection, which ends with this version.
-        is_down: Finds whether a shard is known to be down. The routing table sets it.
+        seems_down: Finds whether a shard has last been unreachable. The routing table sets it.
     """
 
     def __init__(
@@ -52,7 +52,7 @@ class ChunkMap:
         self.pattern = KeyPattern(row["key"])
         self.collation: Document | None = row.get("defaultCollation")
         self.statements = PreparedParts()
-        self.is_down: Callable[[str], bool] = lambda _shard: False
+        self.seems_down: Callable[[str], bool] = lambda _shard: False
         self.lows = lows
         self.shards = [chunk["shard"] for chunk in self.chunks]
         self.owners = sorted(totals)
@@ -67,7 +67,7 @@ class ChunkMap:
 
     def any_owner(self) -> str:
         """Return a shard for a request that needs the collection, but none of its documents."""
-        return min(self.owners, key=self.is_down)
+        return min(self.owners, key=self.seems_down)
 
     def routed(self, shard: str, ranges: list[Any] | None = None) -> RoutingMetadata:
         """Return the shard version to attach to a request, optionally limited to `ranges`."""

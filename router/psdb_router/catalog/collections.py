@@ -8,7 +8,7 @@ from bson.binary import Binary
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_router.any_shard import first_answer, is_down
+from psdb_router.any_shard import first_answer, seems_down
 from psdb_router.catalog.attempts import note_confirmed
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable
@@ -62,7 +62,7 @@ class IndexCache:
                 shards = [placement.channel]
             read = partial(list_indexes, db=db, name=name, needs_primary=self._needs_primary)
             found = await first_answer(shards, read)
-            self._indexes[ns] = await read(min(shards, key=is_down)) if found is None else found
+            self._indexes[ns] = await read(min(shards, key=seems_down)) if found is None else found
         return self._indexes[ns]
 
 

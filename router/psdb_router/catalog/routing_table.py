@@ -286,8 +286,8 @@ class RoutingTable:
             raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {name} not found")
         return self._shards[name][1]
 
-    def is_down(self, name: str) -> bool:
-        return name in self._shards and any_shard.is_down(self._shards[name][1])
+    def seems_down(self, name: str) -> bool:
+        return name in self._shards and any_shard.seems_down(self._shards[name][1])
 
     async def reachable(self, names: list[str]) -> str:
         """Return the first of some equivalent shards that has a primary, or else the best guess."""
@@ -300,7 +300,7 @@ class RoutingTable:
             return channel
 
         found = await any_shard.first_answer(list(by_channel), confirm)
-        return by_channel[found or min(by_channel, key=any_shard.is_down)]
+        return by_channel[found or min(by_channel, key=any_shard.seems_down)]
 
     def host_of(self, shard: str) -> str:
         """Return a shard's current connection string."""
@@ -378,7 +378,7 @@ class RoutingTable:
                 found = ChunkMap(row, reply["chunks"])
             else:
                 found = old.updated(row, reply["chunks"])
-            found.is_down = self.is_down
+            found.seems_down = self.seems_down
             if len(self._last_maps) > _LAST_MAPS_MAX:
                 self._last_maps.clear()
             if not row.get("unsplittable"):
