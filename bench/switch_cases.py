@@ -128,11 +128,6 @@ def _insert_and_read_oplog(db: Database) -> None:
     db.client.local["oplog.rs"].find_one({}, {"ts": 1}, sort=[("$natural", -1)])
 
 
-def _update_and_group(db: Database) -> None:
-    db.many.update_many({"_id": {"$in": list(range(0, MANY_DOCUMENTS, 500))}}, INCREMENT)
-    list(db.many.aggregate([total("$k", "$g")]))
-
-
 def _scan_fields(db: Database) -> None:
     for field in ("$v", "$k", "$g", "$text0", "$text1", "$text2"):
         list(db.long.aggregate([total(field)]))
@@ -176,9 +171,6 @@ CASES = {
     "gatheredColumns": pipeline("First of each group in a third of an index", A_THIRD, FIRST),
     "oplogShortcuts": Case(
         "Insert 200 documents, and read the time of the last oplog entry", _insert_and_read_oplog
-    ),
-    "keptColumns": Case(
-        "Update one field, and group 60,000 documents by others", _update_and_group
     ),
     "plainMerges": Case(
         "Sorted `find` of documents with 40 subdocuments",

@@ -21,7 +21,6 @@ Name: TypeAlias = Literal[
     "bsonBlocks",
     "bulkInsert",
     "fastPath",
-    "keptColumns",
     "oplogShortcuts",
     "orphanMask",
     "plainMerges",
@@ -37,7 +36,6 @@ OPTIMIZATIONS: Final[dict[Name, str]] = {
     "bsonBlocks": "Reads evicted documents from derived BSON blocks instead of JSON lines",
     "bulkInsert": "Checks, indexes and logs the documents of an insert together",
     "fastPath": "Serves a repeated request without parsing it",
-    "keptColumns": "Keeps the cached columns of the fields that an update leaves unchanged",
     "oplogShortcuts": "Caches the oplog's count and last entry, and skips unread operations",
     "plainMerges": "Merges the shards' results by their sort keys, without decoding the rest",
     "preparedStatements": "Reuses the plan and the compiled parts of a statement's shape",
@@ -48,7 +46,7 @@ OPTIMIZATIONS: Final[dict[Name, str]] = {
     "slicedWrites": "Computes the index entries and log effects of a large write in slices",
 }
 SWITCHES: Final[tuple[str, ...]] = (*OPTIMIZATIONS, *QUERY_OPTIMIZATIONS)
-REMOVED: Final = ("requestTemplates", "resumedPlans")
+REMOVED: Final = ("keptColumns", "requestTemplates", "resumedPlans")
 """Optimizations of earlier releases, which a configuration may still disable."""
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -114,9 +114,7 @@ class ColumnCache:
             if segments[at].is_worn:
                 segments.pop(at).chunk.is_latest = False
 
-    def segment_after(
-        self, collection: Collection, after: int, uses: Callable[[str], bool]
-    ) -> Segment | None:
+    def segment_after(self, collection: Collection, after: int) -> Segment | None:
         """Return the up-to-date segment with the next record id, or None at the end."""
         self._idle_passes = 0
         following = next(collection.rid_slices(after, 1), None)
@@ -126,10 +124,7 @@ class ColumnCache:
         while True:
             at = bisect_left(segments, rid, key=_LAST)
             if at < len(segments) and rid > segments[at].after:
-                segment, old = segments[at], segments[at].chunk
-                if self._refresh(collection, segment):
-                    if segment.chunk is not old and old.columns.size_bytes and uses("keptColumns"):
-                        segment.chunk.keep_columns_of(old)
+                if self._refresh(collection, segment := segments[at]):
                     return segment
                 segments.pop(at).chunk.is_latest = False
             self._fill_gap(collection, at, after)

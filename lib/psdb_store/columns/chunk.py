@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base.encoding.bson_codec import fields
 from psdb_base.numpy_import import np
 from psdb_query.columnar.segments import Array, Ints
 from psdb_store.columns.budget import COLUMN_BUDGET
@@ -19,8 +18,6 @@ from psdb_store.records.record import Record
 
 _UNSTAMPED: Final = 0
 """The stamp of a version that only one reader sees. It matches no cached row."""
-_COMPARED_BYTES_MAX: Final = 64 * 1024
-"""Comparing more versions of records costs more than extracting a few columns from them."""
 
 
 class CachedColumns:
@@ -40,12 +37,6 @@ class CachedColumns:
         if COLUMN_BUDGET.admit(size):
             self._columns[path] = (packed, stamps)
             self.size_bytes += size
-
-    def restamp(self, old: Array, new: Array, changed: set[str]) -> None:
-        """Make the columns of one version valid for the next, except within `changed` fields."""
-        for path, (packed, stamps) in self._columns.items():
-            if stamps is old and path[0] not in changed:
-                self._columns[path] = packed, new
 
     def discard(self, path: Path) -> None:
         if path in self._columns:
@@ -135,29 +126,8 @@ class Chunk:
         stamps = np.concatenate((self.stamps, added.stamps))[rows]
         return Chunk(records, rids[rows], stamps, self.columns)
 
-    def keep_columns_of(self, old: Chunk) -> None:
-        """Keep the columns of the previous version that a few updates have not affected."""
-        if self.records is None or old.records is None or not np.array_equal(self.rids, old.rids):
-            return
-        rows = np.flatnonzero(self.stamps != old.stamps)
-        before, after = old.records[rows].tolist(), self.records[rows].tolist()
-        if _are_comparable(before + after):
-            changed = {
-                name
-                for first, second in zip(before, after, strict=True)
-                for name, _, _ in set(fields(first.raw)).symmetric_difference(fields(second.raw))
-            }
-            self.columns.restamp(old.stamps, self.stamps, changed)
-
     def rows_in(self, stamps: Array) -> Ints:
         """Return each record's row in the version with these stamps, or -1 if it has none."""
         rows = np.full(max(stamps.max(initial=0), self.stamps.max(initial=0)) + 1, -1)
         rows[stamps] = np.arange(len(stamps))
         return rows[self.stamps]
-
-
-def _are_comparable(records: list[Record]) -> bool:
-    """Return whether records are in memory, have no duplicate field names, and are small."""
-    if not all(type(record) is Record and record.is_plain for record in records):
-        return False
-    return sum([len(record.raw) for record in records]) <= _COMPARED_BYTES_MAX

@@ -94,7 +94,7 @@ class ColumnReader:
             collection.column_cache = ColumnCache()
         whole = collection.column_cache
         self._cache = whole.narrowed(collection.mask) if is_masked else whole
-        if (segment := self._cache.segment_after(collection, after, self._uses)) is None:
+        if (segment := self._cache.segment_after(collection, after)) is None:
             return None
         if type(collection.records) is not PagedRecords:
             return segment, segment.chunk

@@ -265,7 +265,7 @@ def test_columns_of_evicted_records_equal_those_of_their_documents(seed):
 
 
 @pytest.mark.parametrize("change", [{"a": 7.0}, {"a": Int64(7)}, {"a": [7]}, {}])
-def test_an_update_affects_only_the_columns_of_its_fields(extracted, change):
+def test_an_update_affects_only_its_row_of_each_column(extracted, change):
     async def scenario(world):
         engine = await open_engine(world)
         c = await engine.create_collection("db", "c", {})
@@ -275,24 +275,10 @@ def test_an_update_affects_only_the_columns_of_its_fields(extracted, change):
         for other in range(2):  # the second update must not hide the first from the column `a`
             rewrite(engine, c, [{"_id": 7, "b": 7, "other": other, **change}])
             assert read(c, "b") == list(range(100))
-        assert sum(extracted) == 200
+        assert sum(extracted) == 202
         assert repr(read(c, "a")[7]) == repr(change.get("a", MISSING))
         assert repr(earlier.field("a").values()[7]) == "7"
         assert earlier.field("b").values() == list(range(100))
-
-    run(scenario, SimDisk(1))
-
-
-def test_keeping_columns_can_be_switched_off(extracted):
-    async def scenario(world):
-        engine = await open_engine(world)
-        c = await engine.create_collection("db", "c", {})
-        await put(engine, c, *({"_id": n, "b": n} for n in range(100)))
-        read(c, "b")
-        rewrite(engine, c, [{"_id": 7, "b": 7, "other": 1}])
-        reader.ColumnReader(c, lambda name: name != "keptColumns").slice_after(0)
-        assert read(c, "b") == list(range(100))
-        assert sum(extracted) == 101
 
     run(scenario, SimDisk(1))
 
