@@ -2,8 +2,9 @@
 
 Each switch has one workload, which `bench/switch_cases.py` names in advance: the best of many
 workloads would measure their noise. It runs with and without the optimization in alternating
-order, on the same servers. The gain is the share of all servers' CPU time that the optimization
-saves, from the medians of the rounds. Its spread is the lowest and highest gain of one round.
+order, on the same servers, whose plan caches are cleared in between. The gain is the share of all
+servers' CPU time that the optimization saves, from the medians of the rounds. Its spread is the
+lowest and highest gain of one round.
 
 An optimization that gains less than 10 % is reported as a candidate for deletion. The exit code is
 1 if a workload did not use its optimization, because its gain then means nothing.
@@ -34,6 +35,7 @@ RESULTS = Path(__file__).parent / "results/switches.json"
 GAIN_MIN = 0.1
 SAMPLE_SECONDS = 0.25
 WARM_UP_SECONDS = 0.05
+_WITH_PLANS = {"type": "collection", "name": {"$not": {"$regex": r"^system\."}}}
 
 
 class Servers(ExitStack):
@@ -67,6 +69,9 @@ class Servers(ExitStack):
             self.db.medium.aggregate([{"$group": {"_id": "$g", "v": {"$sum": "$v"}}}])
         for node in self._nodes:
             node.admin.command("setParameter", **{DISABLED: [] if enabled else [switch]})
+        # A cached plan would let one side run the plan that the other has chosen.
+        for name in self.db.list_collection_names(filter=_WITH_PLANS):
+            self.db.command("planCacheClear", name)
         uses = self.uses(switch)
         cost = case.run(self.db) if case.is_latency else self._cpu_seconds(case)
         return cost, self.uses(switch) > uses

@@ -226,7 +226,7 @@ def test_a_cached_plan_that_wins_again_returns_each_row_once(cluster):
 
 @pytest.mark.parametrize("cluster", [False], indirect=True)
 def test_removed_optimizations_can_still_be_disabled(cluster):
-    names = ["requestTemplates", "resumedPlans"]
+    names = ["keptColumns", "requestTemplates", "resumedPlans"]
     cluster.run("admin", setParameter=1, disabledOptimizations=names)
     assert [list(node.optimizations.disabled) for node in cluster.deployment.primaries] == [names]
 
