@@ -8,7 +8,9 @@ Only errors and the order of ties in a sort may differ. A condition that can fai
 to protect it, as `{t: "number"}` protects a `$toInt`. It may also protect a stage, as a test of
 `$size` protects a division. The optimizer does not decide which: such a condition moves only with
 its whole `$match`. Otherwise it stays, and a copy that raises no error runs ahead of every stage
-that it is independent of; see `PrefilterStage`.
+that it is independent of; see `PrefilterStage`. The copy runs on every document, even if a cheaper
+condition would have excluded most. It is therefore omitted where it can neither protect nor spare
+anything, nor select an index.
 
 `_RULES` lists the rules, and `psdb_query.switches` describes each.
 """
@@ -36,7 +38,13 @@ from psdb_query.accumulators.core import cannot_fail
 from psdb_query.context import SCRIPT, CompileContext
 from psdb_query.expressions.core import compile_expression
 from psdb_query.filters import tree
-from psdb_query.filters.conditions import can_fail, normal_form, required_conditions
+from psdb_query.filters.conditions import (
+    can_fail,
+    may_select_index,
+    normal_form,
+    only_chooses,
+    required_conditions,
+)
 from psdb_query.filters.filter import Filter, compile_filter, walk
 from psdb_query.numeric import fits_long
 from psdb_query.projection import compile_add_fields, compile_project
@@ -356,6 +364,7 @@ def _copies(stages: list[Stage], end: int, context: StageContext) -> Iterator[di
     """Yield the `_earlier_forms` of each condition of a stage that can fail."""
     if not isinstance(stage := stages[end], FilterStage) or not can_fail(stage.filter.tree):
         return
+    last_hazard = 0  # a copy that starts earlier protects a preceding condition of this stage
     for conjunct in paced(_compiled_conjuncts(stage, context), 50):
         if conjunct.dependencies.metadata or not (stage.is_redundant or can_fail(conjunct.tree)):
             continue
@@ -363,8 +372,24 @@ def _copies(stages: list[Stage], end: int, context: StageContext) -> Iterator[di
         for operand in _operands(conjunct, context):
             # A slow operand of `$and` stays behind the earlier ones, which may spare it long work.
             start = latest if SCRIPT in operand.dependencies.names else 0
-            yield (forms := _earlier_forms(stages, range(start, end), operand, context))
-            latest = max(latest, min(forms))
+            forms = _earlier_forms(stages, range(start, end), operand, context)
+            first = min(forms)
+            is_harmless = first >= last_hazard and all(map(_is_cheap_and_safe, stages[first:end]))
+            if stage.is_redundant or not is_harmless or may_select_index(operand.tree):
+                yield forms
+            latest = max(latest, first)
+            if can_fail(operand.tree):
+                last_hazard = max(last_hazard, first)
+
+
+def _is_cheap_and_safe(stage: Stage) -> bool:
+    """Return whether a stage does little with each document, and cannot fail on any."""
+    if isinstance(stage, FilterStage):
+        return not (stage.filter.is_costly or can_fail(stage.filter.tree))
+    if not isinstance(stage, ProjectionStage):
+        return False
+    leaves = [leaf for _, leaf in paced(stage.projection.leaves) if isinstance(leaf, Compute)]
+    return all(only_chooses(leaf.expression) for leaf in paced(leaves))
 
 
 def _earlier_forms(

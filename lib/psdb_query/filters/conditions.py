@@ -22,7 +22,7 @@ from psdb_base.errors import MongoError, is_interruption
 from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import VOLATILE, Env
-from psdb_query.expressions.core import VARIABLE, Expr
+from psdb_query.expressions.core import ARRAY_LITERAL, FIELD_PATH, OBJECT_LITERAL, VARIABLE, Expr
 from psdb_query.filters import tree
 
 _MIRRORED: Final = {
@@ -30,6 +30,11 @@ _MIRRORED: Final = {
 }  # fmt: skip
 _TOTAL_OPERATORS: Final = frozenset((*_MIRRORED, "$and", "$not", "$or"))
 """The operators that accept any values."""
+_CHOOSING_OPERATORS: Final = _TOTAL_OPERATORS | {
+    ARRAY_LITERAL, OBJECT_LITERAL, "$cmp", "$cond", "$ifNull", "$isArray", "$isNumber", "$toBool",
+    "$type",
+}  # fmt: skip
+"""The same, with the operators that test, choose or collect their operands."""
 
 
 class Condition(Struct, frozen=True):
@@ -194,3 +199,22 @@ def only_compares(expr: Expr) -> bool:
     ):
         return all(map(only_compares, paced(expr.operands)))
     return expr.is_constant or expr.path is not None or expr.operator == VARIABLE
+
+
+def only_chooses(expr: Expr) -> bool:
+    """Like `only_compares`, but the expression may also choose among values, or collect them."""
+    has_default = expr.operator == "$switch" and len(expr.operands) % 2 == 1
+    if expr.operator in _CHOOSING_OPERATORS or has_default:
+        return all(map(only_chooses, paced(expr.operands)))
+    return expr.operator == FIELD_PATH or only_compares(expr)
+
+
+def may_select_index(node: tree.Node | Condition) -> bool:
+    """Return whether a filter could bound a path, once its variables have values."""
+    if isinstance(node, tree.ExprNode):
+        return may_select_index(normal_form(node))
+    if isinstance(node, Junction):
+        return (any if node.op == "$and" else all)(map(may_select_index, paced(node.parts, 4)))
+    if isinstance(node, tree.And | tree.Or):
+        return (any if type(node) is tree.And else all)(map(may_select_index, paced(node.children)))
+    return isinstance(node, Comparison) if isinstance(node, Condition) else not can_fail(node)
