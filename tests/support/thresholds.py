@@ -268,6 +268,7 @@ _BY_MODULE = {
     "psdb_shardsvr.planning.series": {"_CHUNK_MAX": FEW, "_CHUNK_MIN": FEW},
     "psdb_shardsvr.planning.zones": {"_GAP_ZONES_MIN": FEW, "_SEARCHED_SHARE": (1, 2)},
     "psdb_shardsvr.reads.series_scans": {
+        "_CACHED_PER_FETCH": (1, 2),
         "_DOCUMENTS_MIN": FEW,
         "_SCANNED_PER_FETCH": FEW,
         "_SCANNED_PER_RANKED": FEW,
@@ -308,7 +309,6 @@ _BY_MODULE = {
         "_GROWTH_IDS": FEW,
         "_GROWTH_RECORDS": FEW,
     },
-    "psdb_store.columns.chunk": {"_COMPARED_BYTES_MAX": SIZES},
     "psdb_store.columns.gathering": {"_EXTRACTED_PER_RECORD": (1, 100)},
     "psdb_store.columns.packing": {"_SMALL_DICTIONARY": FEW},
     "psdb_store.columns.reader": {

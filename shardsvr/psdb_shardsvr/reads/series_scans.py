@@ -22,6 +22,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds import intervals, keys
@@ -35,10 +36,12 @@ from psdb_shardsvr.planning.group_scan import GroupEnds
 from psdb_shardsvr.planning.indexes import access_of, ready_indexes, same_collation
 from psdb_shardsvr.planning.selected import Selected, in_order_of
 from psdb_shardsvr.planning.series import AbandonedError, SeriesScan, Work, is_within
+from psdb_shardsvr.planning.stages.column_scan import may_scan_columns
 from psdb_shardsvr.planning.stages.scanning import rid_of_entry
 from psdb_shardsvr.reads.group_scans import may_be_positional, needs_of
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.read_plan import ReadPlan
+from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import component
 from psdb_store.records.collection import Collection
@@ -53,10 +56,15 @@ _SCANNED_PER_FETCH: Final = 128
 """A search may fetch one needless document for this many of the scan that it tries to avoid."""
 _SCANNED_PER_RANKED: Final = 64
 """Ranking a record of a zone costs as much as this many documents in a top-k sort of columns."""
+_CACHED_PER_FETCH: Final = 96
+"""Fetching a record of a series costs as much as scanning this many rows of cached columns."""
+_COLUMN_ROW_BYTES: Final = 64
+"""An estimate for the few columns that a query of a series reads."""
 _KEYS_PER_FETCH: Final = 16
-_IDS_MIN: Final = 2048
+_JOINED_IDS_MIN: Final = 2048
+"""A join counts what its queries examine, and after a scan would decode the whole collection."""
 _IDS_MAX: Final = 1 << 19
-"""Fewer records are always fetched quickly, and the ids of more would take much memory."""
+"""The ids of more records would take much memory."""
 _ABOVE_SCANS: Final = (nodes.Count, nodes.Limit, nodes.Project, nodes.Skip, nodes.Sort)
 
 
@@ -341,15 +349,30 @@ class _Search:
             count = series.count(inf)
             if series.is_exact:
                 return Selected(range(count), self.work, series.index, scan)
-        # Each fetch repeats the filter, which doubles its cost, because metadata can be updated.
-        affordable = scan_cost(query) / 2 * self._rows / max(1, query.collection.count)
-        series.count(min(max(affordable, _IDS_MIN), self._rows / 2, _IDS_MAX))
+        most = min(self._rows / 2, _IDS_MAX)
+        try:
+            series.count(min(self._affordable_fetches(), most))
+        except AbandonedError:
+            if may_scan_columns(query) and has_numpy():  # a short series must not import it
+                raise
+            series.count(most)
         rids: set[int] = set()
         for prefix in series.prefixes:
             for pairs in series.chunks(prefix):
                 rids.update(map(rid_of_entry, pairs))
         selected = Selected(paced_sorted(rids), self.work, series.index, scan)
         return nodes.Fetch(selected, scan.filter, ())
+
+    def _affordable_fetches(self) -> float:
+        """Return how many records of series can be fetched for the cost of scanning columns."""
+        query, pipeline = self._query, self._read.pipeline
+        # Each fetch repeats the filter, which doubles its cost, because metadata can be updated.
+        at_present = scan_cost(query) / 2 * self._rows / max(1, query.collection.count)
+        if pipeline is not None and pipeline.context.place == "$lookup":
+            return max(at_present, _JOINED_IDS_MIN)
+        # Only a scan caches columns, so a query that waited for them would fetch each time.
+        fits = query.collection.count * _COLUMN_ROW_BYTES <= COLUMN_BUDGET.bytes_max
+        return self._rows / _CACHED_PER_FETCH if fits else at_present
 
     @pausable
     def _matching_zones(self) -> nodes.Node | None:

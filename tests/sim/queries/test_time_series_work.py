@@ -241,10 +241,33 @@ def test_a_rare_filter_ends_the_search_for_the_ends_of_series_early(member, stag
     assert stored < work["documents"] <= 1.02 * stored
 
 
+@pytest.mark.parametrize(("length", "examined"), [(200, 2400), (8, 8)])
+def test_a_series_is_fetched_only_if_that_costs_less_than_its_columns(member, length, examined):
+    member.run(create="c", timeseries=WITH_META)
+    rows = [{"t": ago(n), "m": {"host": int(n >= length)}, "v": n} for n in range(2400)]
+    member.run(insert="c", documents=rows)
+    total = {"$group": {"_id": None, "v": {"$sum": "$v"}}}
+    values, work = member.values("c", {"$match": {"m.host": 0}}, total)
+    assert values == [sum(range(length))]
+    assert examined <= work["documents"] < examined + 10
+
+
+def test_the_queries_of_a_join_fetch_their_series_from_a_long_range(member):
+    member.run(create="c", timeseries=WITH_META)
+    member.run(insert="c", documents=history(10 * SHORT))
+    member.run(insert="one", documents=[{"_id": 1, "since": ago(200)}])
+    recent = {"$match": {"$expr": {"$gt": ["$t", "$$since"]}}}
+    lookup = {"from": "c", **BY_HOST, "let": {"since": "$since"}, "pipeline": [recent], "as": "v"}
+    values, work = member.values("one", {"$lookup": lookup}, {"$set": {"v": {"$size": "$v"}}})
+    assert values == [200]
+    assert work["documents"] < 220
+
+
 def test_a_cursor_rechecks_metadata_and_outlives_the_index(member):
     member.run(create="c", timeseries=WITH_META)
-    member.run(insert="c", documents=history(SHORT))
-    find = {"find": "c", "filter": {"m.host": 2}, "batchSize": 0}
+    member.run(insert="c", documents=history(2 * SHORT))
+    member.run(insert="c", documents=[{"t": ago(n), "m": {"host": HOSTS}} for n in range(8)])
+    find = {"find": "c", "filter": {"m.host": HOSTS}, "batchSize": 0}
     assert "SERIES_SCAN" in repr(member.send(scripts.DATABASE, {"explain": find}))
     cursors = [member.send(scripts.DATABASE, find)["cursor"]["id"] for _ in range(2)]
 
@@ -253,7 +276,7 @@ def test_a_cursor_rechecks_metadata_and_outlives_the_index(member):
         return reply["cursor"]["nextBatch"]
 
     member.run(dropIndexes="c", index="m_1_t_1")
-    assert len(rest()) == SHORT
+    assert len(rest()) == 8
     member.run(update="c", updates=[{"q": {}, "u": {"$set": {"m.host": 7}}, "multi": True}])
     assert rest() == []
 
