@@ -6,6 +6,7 @@ It therefore imports only what released versions have too.
 
 from __future__ import annotations
 
+import cProfile
 import pickle
 import sys
 from collections import Counter
@@ -56,24 +57,37 @@ def sender(deployment):
     return lambda database, command: bson.decode(complete(client.reply_to(database, command)))
 
 
-def measure(script, sharded, costly=inf):
+def measure(script, sharded, costly=inf, without=()):
     """Return each read's answer, with the documents examined and the bytes between servers.
 
     A read that examines more than `costly` documents is repeated without each optimization that it
     has used. Its cost then has those counts too, under the keys `("without", name)`.
     """
     with simulated(sharded=sharded) as (deployment, _):
+        disable(deployment, list(without))
         send, totals = sender(deployment), partial(work_and_uses, deployment)
         rows = []
         for step in script:
             for answer, cost in run_measured(send, [step], totals):
                 used = [key[1] for key in cost if key[0] == "uses"]
                 for name in used if cost["documents"] > costly else ():
-                    disable(deployment, [name])
+                    disable(deployment, [*without, name])
                     ((_, other),) = run_measured(send, [step], totals)
                     cost["without", name] = other["documents"]
-                    disable(deployment, [])
+                    disable(deployment, list(without))
                 rows.append((answer, cost))
+        return rows
+
+
+def count_calls(script, sharded):
+    """Return each read's answer, and the function calls of a repetition that finds warm caches."""
+    with simulated(sharded=sharded) as (deployment, _):
+        send, rows = sender(deployment), []
+        for step in script:
+            for answer in run(send, [step]):
+                with cProfile.Profile() as profile:
+                    next(run(send, [step]))
+                rows.append((answer, sum(entry.callcount for entry in profile.getstats())))
         return rows
 
 
@@ -125,4 +139,5 @@ def _traffic(member):
 
 
 if __name__ == "__main__":
-    pickle.dump(measure(*pickle.load(sys.stdin.buffer)), sys.stdout.buffer)
+    function, *arguments = pickle.load(sys.stdin.buffer)
+    pickle.dump(globals()[function](*arguments), sys.stdout.buffer)

@@ -4,10 +4,11 @@
 
 The reference is one member with every switch off, and optionally MongoDB too. With `--release`, it
 is another checkout in the same placement, which must not have done much less work. With
-`--subject`, such a checkout is tested instead of this one.
+`--subject`, such a checkout is tested instead of this one, also against a release.
 
 Some seeds also read skewed data, on which no optimization may multiply the documents examined.
-Others also read time series, whose results must keep even their order; see `series`.
+Others also read time series, whose results must keep even their order; see `series`. So must
+joins, with and without a full read; see `join_orders`. A release is also compared by `costs`.
 """
 
 from __future__ import annotations
@@ -21,9 +22,10 @@ import sys
 from collections import Counter
 from contextlib import contextmanager, nullcontext
 from functools import partial
+from math import inf
 from pathlib import Path
 
-from parity.reads import scripts, series
+from parity.reads import costs, join_orders, scripts, series
 from parity.reads.migrations import MovingSender
 from parity.reads.queries import UNORDERED, SelectiveQuery
 from parity.reads.scenarios import SKEWED, Scenario, SkewedScenario
@@ -44,6 +46,8 @@ COLUMNAR_FACTOR = 10
 """A scan of columns may examine this many times as much, because it decodes no documents."""
 SKEWED_EVERY = 5
 SERIES_EVERY = 3
+JOIN_ORDERS_EVERY = 4
+COSTS_EVERY = 3
 WASTE_MAX = 5 * SKEWED
 """A join may make a broad query and attempt its full read twice, each time beside orphans."""
 PAGED = StoreOptions(eager_documents=0, unpaged_ratio=0)
@@ -100,10 +104,7 @@ def compare_subject(seed, checkout):
 def compare_work(seed, uses, checkout=None):
     """Compare the work of reads on skewed data with that of the same reads without each switch."""
     scenario = SkewedScenario(seed)
-    if checkout is None:
-        actual = scripts.measure(scenario.placed, scenario.sharded, WASTE_MAX)
-    else:
-        actual = on_checkout(scenario, checkout, WASTE_MAX)
+    actual = on_checkout(scenario, checkout, WASTE_MAX)
     differences = _wrong_answers(scenario, actual, {"the reference": _reference(scenario)})
     uses["on shards"] += len(actual) * scenario.sharded
     for at, (_, cost) in enumerate(actual):
@@ -116,15 +117,27 @@ def compare_work(seed, uses, checkout=None):
     return len(actual), differences
 
 
-def _with_work(compare_answers, uses, checkout=None):
-    """Extend a function that runs a seed with `compare_work`."""
+def compare_join_orders(seed, checkout=None):
+    """Compare the order of the matches of joins with that of their queries."""
+    scenario = join_orders.JoinOrderScenario(seed)
+    actual = on_checkout(scenario, checkout)
+    reference = on_checkout(scenario, checkout, inf, join_orders.WITHOUT)
+    return len(scenario.joins), join_orders.differences(scenario, actual, reference)
+
+
+def compare_costs(seed, release, checkout=None):
+    """Compare the function calls of reads on large collections with those of a release."""
+    scenario = costs.CostScenario(seed)
+    rows = (on_checkout(scenario, each, function="count_calls") for each in (checkout, release))
+    return len(scenario.reads), costs.differences(scenario, *rows)
+
+
+def _combined(*comparisons):
+    """Return the function that runs a seed, given comparisons with their period and first seed."""
 
     def run(seed):
-        count, differences = compare_answers(seed)
-        if (seed + 1) % SKEWED_EVERY == 0:
-            more, others = compare_work(seed, uses, checkout)
-            count, differences = count + more, differences + others
-        return count, differences
+        results = [each(seed) for each, period, first in comparisons if seed % period == first]
+        return sum(n for n, _ in results), [each for _, found in results for each in found]
 
     return run
 
@@ -138,17 +151,6 @@ def compare_series(seed, uses, release=None):
     thresholds = series.thresholds(rng) | ({} if release else drawn)
     with shrunk(thresholds), simulated(sharded=scenario.sharded, store_options=PAGED) as running:
         return series.compare(scenario, running[0], uses, released)
-
-
-def _with_series(run_seed, uses, release=None):
-    """Extend a function that runs a seed with `compare_series`."""
-
-    def run(seed):
-        count, differences = run_seed(seed)
-        more, others = (0, []) if seed % SERIES_EVERY else compare_series(seed, uses, release)
-        return count + more, differences + others
-
-    return run
 
 
 def _exceeds(cost, baseline, name="documents"):
@@ -215,21 +217,24 @@ def _on_mongodb(client, scenario):
         return scenario.with_spellings(scripts.run(send, scenario.plain))
 
 
-def on_checkout(scenario, checkout, *options):
+def on_checkout(scenario, checkout, *options, function="measure"):
+    """Call a function of `scripts` on another checkout, or with None on this one."""
+    if checkout is None:
+        return getattr(scripts, function)(scenario.placed, scenario.sharded, *options)
     roots = ("tests", ".", "lib", "router", "shardsvr", "configsvr")
     installed = checkout / ".venv/bin/python"
     output = subprocess.check_output(
         [installed if installed.exists() else sys.executable, scripts.__file__],
-        input=pickle.dumps((scenario.placed, scenario.sharded, *options)),
+        input=pickle.dumps((function, scenario.placed, scenario.sharded, *options)),
         env=os.environ | {"PYTHONPATH": os.pathsep.join(str(checkout / root) for root in roots)},
     )
     return pickle.loads(output)
 
 
-def compare_with_release(seed, checkout, totals):
+def compare_with_release(seed, checkout, totals, subject=None):
     """Compare answers and costs with a checkout's, wherever the reference confirms its answer."""
     scenario, differences = Scenario(seed), []
-    ours = scripts.measure(scenario.placed, scenario.sharded)
+    ours = on_checkout(scenario, subject)
     rows = zip(on_checkout(scenario, checkout), ours, _reference(scenario), strict=True)
     for at, ((old, old_cost), (new, cost), right) in enumerate(rows):
         if _agree(scenario, at, old, new):
@@ -296,20 +301,28 @@ def main(arguments, *, needs_all=True):
             parser.error(f"{checkout} is not a checkout of PSDB")
     if options.examined and not options.mongodb:
         parser.error("--examined needs --mongodb")
-    if options.subject:
-        answers = partial(compare_subject, checkout=options.subject)
-        return int(run_seeds(__doc__, arguments, _with_work(answers, counts, options.subject)))
-    if options.release:
-        answers = partial(compare_with_release, checkout=options.release, totals=counts)
-        failed = run_seeds(__doc__, arguments, _with_series(answers, counts, options.release))
+    subject, release = options.subject, options.release
+    of_plans = (
+        (partial(compare_work, uses=counts, checkout=subject), SKEWED_EVERY, SKEWED_EVERY - 1),
+        (partial(compare_join_orders, checkout=subject), JOIN_ORDERS_EVERY, 1),
+    )
+    of_series = [(partial(compare_series, uses=counts, release=release), SERIES_EVERY, 0)]
+    if release:
+        answers = partial(compare_with_release, checkout=release, totals=counts, subject=subject)
+        of_costs = partial(compare_costs, release=release, checkout=subject), COSTS_EVERY, 0
+        run = _combined((answers, 1, 0), of_costs, *([] if subject else of_series))
+        failed = run_seeds(__doc__, arguments, run)
         print("Totals:", dict(counts))
         return int(failed)
+    if subject:
+        answers = partial(compare_subject, checkout=subject)
+        return int(run_seeds(__doc__, arguments, _combined((answers, 1, 0), *of_plans)))
     with MongoDB(Topology.STANDALONE, find_mongod()) if options.mongodb else nullcontext() as other:
         version = options.version or LATEST
         answers = partial(
             compare, uses=counts, mongodb=other, examined=options.examined, version=version
         )
-        failed = run_seeds(__doc__, arguments, _with_series(_with_work(answers, counts), counts))
+        failed = run_seeds(__doc__, arguments, _combined((answers, 1, 0), *of_plans, *of_series))
     print({name: counts[name] for name in ("on shards", "migrations", "reads during migrations")})
     print("Uses:", {name: int(counts[name]) for name in QUERY_OPTIMIZATIONS})
     if unused := [name for name in QUERY_OPTIMIZATIONS if not counts[name]]:

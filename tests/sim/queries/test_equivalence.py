@@ -55,6 +55,12 @@ def test_reads_can_be_compared_with_a_checkout():
 
 @pytest.mark.workload
 @pytest.mark.timeout(300)
+def test_the_calls_of_reads_do_not_depend_on_the_process():
+    assert tester.compare_costs(0, ROOT)[1] == []
+
+
+@pytest.mark.workload
+@pytest.mark.timeout(300)
 def test_no_spelling_scans_a_large_collection():
     scenarios = enumerate(map(Scenario, range(1000)))
     seed = next(seed for seed, each in scenarios if each.is_large and not each.moves)
