@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections import Counter
 from typing import Any
 
 from bson.datetime_ms import DatetimeMS
@@ -62,8 +63,11 @@ class MemoryForeign:
     async def size(self) -> int:
         return len(self.docs)
 
-    async def index_order(self, path: str) -> dict[str, Any]:
-        return {}
+    async def orders_of_queries(self) -> Counter:
+        return Counter()
+
+    async def order_of_plan(self, pipeline: Pipeline, run: Run) -> None:
+        return None
 
     async def view(self) -> None:
         return None

@@ -6,6 +6,7 @@ The query engine does no I/O itself. The caller of a pipeline supplies an implem
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
@@ -15,6 +16,7 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_query.context import Collation, CompileContext, Env
+from psdb_query.stages.scan_order import ScanOrder
 
 if TYPE_CHECKING:
     from psdb_query.search.model import SearchSource
@@ -43,13 +45,11 @@ class TimeSeries(Struct, frozen=True):
     """What a join needs to know of a time series.
 
     Attributes:
-        indexed_paths: Those on which a condition can select an index of any kind.
         series_length: Estimates the matches of a value at a path. It returns 0 unless the path is
             in the metadata, and the series are long enough to be worth a query each.
     """
 
     time_field: str
-    indexed_paths: frozenset[str]
     series_length: Callable[[str], int]
 
 
@@ -81,8 +81,12 @@ class ForeignSource(Protocol):
         """
         ...
 
-    async def index_order(self, path: str, /) -> Document:
-        """Return the order of an indexed query on a path as a sort, which is empty if unknown."""
+    async def orders_of_queries(self) -> Counter[ScanOrder]:
+        """Count the orders in which its queries and lookups have read the stored documents."""
+        ...
+
+    async def order_of_plan(self, pipeline: Any, run: Any) -> ScanOrder | None:
+        """Plan a `Pipeline` without running it, and return its order if it has a single one."""
         ...
 
     def run(self, pipeline: Any, run: Any) -> AsyncIterator[Batch]:

@@ -7,7 +7,9 @@ never route requests.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
 
 from bson.timestamp import Timestamp
@@ -27,11 +29,12 @@ from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.fragments import ACCEPTS_FRAGMENTS
-from psdb_query.stages.joins.subqueries import equals_any, may_serve, order_of_index
+from psdb_query.stages.joins.subqueries import equals_any, may_serve
 from psdb_query.stages.model import Run, empty
 from psdb_query.stages.output_targets import MergeKey
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource, SpillFile
+from psdb_query.stages.scan_order import ScanOrder, most_frequent
 from psdb_query.stages.search_merge import ShardSearch
 from psdb_query.stages.statistics import Work
 from psdb_query.stages.table import STAGES
@@ -42,6 +45,7 @@ from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.output import PipelineOutput
+from psdb_router.pipelines.scan_orders import explained_orders
 from psdb_router.pipelines.shard_batches import (
     BATCH_DOCUMENTS,
     batches_of,
@@ -182,6 +186,8 @@ class RouterForeign:
         self._db = db
         self._name = name
         self.survives_errors = ports.op.transaction is None
+        self._latest: tuple[Callable[[], Pipeline], Run] | None = None
+        """The latest query with a result: an empty one may have needed no index."""
 
     @property
     def examined(self) -> int:
@@ -211,10 +217,11 @@ class RouterForeign:
             stored = self._ports.foreign(self._db, expanded.context.collection or "")
             batches = stored.run(expanded, run)
         else:
-            match = pipeline.match
-            spec = {} if match is None or match.filter.dependencies.names else match.spec
+            spec = _constant_filter(pipeline)
             batches = pipeline.run(read_all(self._ports, self._db, self._name, spec, run.work), run)
+        self._latest = self._latest or (lambda: pipeline, run)
         async for batch in batches:
+            self._latest = lambda: pipeline, run
             yield batch
 
     async def view(self) -> Pipeline | None:
@@ -234,8 +241,10 @@ class RouterForeign:
             return None  # the view's shard may be able to run all of it
         if view.context.expressions.collation != context.expressions.collation:
             return None  # `read_all` reports the conflict
-        if not context.expressions.uses("expandViews"):
-            return None
+        return self._after(view, pipeline) if context.expressions.uses("expandViews") else None
+
+    def _after(self, view: Pipeline, pipeline: Pipeline) -> Pipeline:
+        context = pipeline.context
         return compile_pipeline(
             [*view.spec, *pipeline.spec],
             context.expressions,
@@ -297,17 +306,53 @@ class RouterForeign:
         specs = await self._ports.indexes.of(self._db, self._name)
         return any(may_serve(spec, path, values, collation) for spec in specs)
 
-    async def index_order(self, path: str) -> Document:
-        return order_of_index(await self._ports.indexes.of(self._db, self._name), path)
+    async def orders_of_queries(self) -> Counter[ScanOrder]:
+        """Return the orders of the latest query on each of its shards."""
+        if self._latest is None:
+            return Counter()
+        query, run = self._latest
+        return await self._orders_on_shards(query(), run)
+
+    async def order_of_plan(self, pipeline: Pipeline, run: Run) -> ScanOrder | None:
+        return most_frequent(await self._orders_on_shards(pipeline, run))
+
+    async def _orders_on_shards(self, pipeline: Pipeline, run: Run) -> Counter[ScanOrder]:
+        ports, db, name = self._ports, self._db, self._name
+        if (view := await self.view()) is not None:
+            if pipeline.stages and await self._expanded(pipeline) is None:
+                pipeline = self._filtering(_constant_filter(pipeline), pipeline.context.expressions)
+            stored = RouterForeign(ports, db, view.context.collection or "")
+            return await stored._orders_on_shards(self._after(view, pipeline), run)
+        if not await self._may_split(pipeline):
+            pipeline = self._filtering(_constant_filter(pipeline), pipeline.context.expressions)
+        body = await self._command(pipeline, run.env)
+        query = ports.query.subquery({each: run.env[each] for each in body.get("let", ())})
+
+        async def attempt() -> Counter[ScanOrder]:
+            placement = await ports.routing.find(db, name)
+            targets = await _targets(
+                ports, placement, target_shards(query, placement, pipeline, body)
+            )
+            command = shard_command(body, split_for(placement, pipeline), None)
+            if isinstance(placement, Target) and placement.is_foreign:
+                del command["fromRouter"]
+            return await explained_orders(ports.passthrough, db, command, targets)
+
+        return await retry_on_stale(ports.routing, f"{db}.{name}", attempt)
+
+    def _filtering(self, spec: Document, context: CompileContext) -> Pipeline:
+        return compile_pipeline(
+            [{"$match": spec}], context, database=self._db, collection=self._name
+        )
 
     async def lookup(
         self, path: str, values: list[Any], context: CompileContext, run: Run
     ) -> Batch | None:
         """Fetch documents by equality on the shards; return None if no index supports that."""
         if await self.is_indexed(path, values, context.collation) and context.uses("indexJoin"):
-            batches = read_all(
-                self._ports, self._db, self._name, equals_any(path, values), run.work
-            )
+            spec = equals_any(path, values)
+            self._latest = partial(self._filtering, spec, context), run
+            batches = read_all(self._ports, self._db, self._name, spec, run.work)
             return [document async for batch in batches for document in batch]
         return None
 
@@ -327,6 +372,11 @@ class RouterForeign:
         }
         batches = run_pipeline(self._ports, body)
         return sum([int(row["n"]) async for batch in batches for row in batch])
+
+
+def _constant_filter(pipeline: Pipeline) -> Document:
+    match = pipeline.match
+    return {} if match is None or match.filter.dependencies.names else match.spec
 
 
 def _has_no_collation(placement: ChunkMap | Target) -> bool:
@@ -395,6 +445,14 @@ async def _open_anywhere(
     return await retry_on_stale(ports.routing, f"{db}.{name}", attempt)
 
 
+async def _targets(
+    ports: RouterPorts, placement: ChunkMap | Target, shards: list[str]
+) -> list[tuple[Shard, RoutingMetadata | None]]:
+    if isinstance(placement, ChunkMap):
+        return await ports.routing.endpoints(placement, shards)
+    return [(placement.channel, placement.routed)]
+
+
 async def _open_on(
     ports: RouterPorts,
     placement: ChunkMap | Target,
@@ -403,11 +461,7 @@ async def _open_on(
     command: Document,
     work: Work | None,
 ) -> list[ShardCursor]:
-    targets: list[tuple[Shard, RoutingMetadata | None]]
-    if isinstance(placement, ChunkMap):
-        targets = await ports.routing.endpoints(placement, shards)
-    else:
-        targets = [(placement.channel, placement.routed)]
+    targets = await _targets(ports, placement, shards)
     if work is not None:
         work.add(await statistics_of(ports.passthrough, db, command, targets))
     return (await open_shard_cursors(ports.passthrough, db, command, targets))[0]

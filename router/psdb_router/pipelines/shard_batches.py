@@ -48,6 +48,10 @@ async def statistics_of(
     targets: list[tuple[Shard, RoutingMetadata | None]],
 ) -> list[Document]:
     """Explain a command on some shards, because the replies of a cursor have no statistics."""
-    inner = {name: value for name, value in command.items() if name not in GENERIC_FIELDS}
-    explain = {"explain": inner, "verbosity": "executionStats", **passthrough.for_read()}
+    explain = explain_command(command, "executionStats") | passthrough.for_read()
     return await passthrough.run_on_each(targets, db, explain)
+
+
+def explain_command(command: Document, verbosity: str) -> Document:
+    inner = {name: value for name, value in command.items() if name not in GENERIC_FIELDS}
+    return {"explain": inner, "verbosity": verbosity}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
@@ -16,10 +17,11 @@ from psdb_query.available_metadata import check_text_score
 from psdb_query.bounds.ranges import PREFIX_END
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.pipeline_compiler import compile_pipeline
-from psdb_query.stages.joins.subqueries import equals_any, may_serve, order_of_index
-from psdb_query.stages.model import Run, empty
+from psdb_query.stages.joins.subqueries import equals_any, may_serve
+from psdb_query.stages.model import NOTHING, Run, empty
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, TimeSeries
+from psdb_query.stages.scan_order import ScanOrder
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
@@ -32,7 +34,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.pipelines.execution import run_stages
 from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import scan_report
-from psdb_shardsvr.planning.indexes import GEO_KINDS, ready_indexes, same_collation
+from psdb_shardsvr.planning.indexes import ready_indexes, same_collation
 from psdb_shardsvr.planning.lookup_plans import KEYS_MAX
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import oplog
@@ -40,6 +42,7 @@ from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.geo_near import geo_index
 from psdb_shardsvr.reads.read import Read, read_of
 from psdb_shardsvr.reads.read_plan import ReadPlan
+from psdb_shardsvr.reads.scan_orders import only_planned, order_of_plan
 from psdb_shardsvr.reads.series_scans import series_length
 from psdb_shardsvr.reads.source import Source
 from psdb_shardsvr.replication.oplog.local_collections import is_log
@@ -261,6 +264,7 @@ class Foreign:
         self._ports = ports
         self._db = db
         self._name = name
+        self._orders: Counter[ScanOrder] = Counter()
 
     @property
     def _collection(self) -> Collection | None:
@@ -274,13 +278,7 @@ class Foreign:
     def time_series(self) -> TimeSeries | None:
         if (collection := self._collection) is None or collection.zone_map is None:
             return None
-        indexed = frozenset(
-            path
-            for index in ready_indexes(collection)
-            for at, (path, kind) in enumerate(index.key_pattern.items())
-            if at == 0 or kind in GEO_KINDS
-        )
-        return TimeSeries(collection.zone_map.field, indexed, partial(series_length, collection))
+        return TimeSeries(collection.zone_map.field, partial(series_length, collection))
 
     async def size(self) -> int:
         return 0 if (collection := self._collection) is None else collection.count
@@ -306,6 +304,20 @@ class Foreign:
 
     def run(self, pipeline: Pipeline, run: Run) -> AsyncIterator[Batch]:
         """Run a compiled pipeline over the collection or view."""
+        collection, pipeline = self._resolved(pipeline)
+        plan = self._plan(collection, read_of(pipeline, run.env))
+        return self._ports.run(collection, pipeline, plan, run)
+
+    @pausable
+    def _plan(self, collection: Collection | None, read: Read) -> ReadPlan | None:
+        """Plan a query, and record its order unless it only counts."""
+        plan = self._ports.plan(collection, read, is_nested=True)
+        if plan is not None and read.needed != NOTHING and (order := order_of_plan(plan)):
+            self._orders[order] += 1
+        return plan
+
+    def _resolved(self, pipeline: Pipeline) -> tuple[Collection | None, Pipeline]:
+        """Return the stored collection, and a pipeline on it that includes a view's stages."""
         ports = self._ports
         collection = self._collection
         if collection is not None and collection.is_view:
@@ -329,12 +341,16 @@ class Foreign:
             )
         if "textScore" in pipeline.dependencies.metadata and pipeline.source_stage is None:
             check_text_score(pipeline)
-        plan = ports.plan(collection, read_of(pipeline, run.env), is_nested=True)
-        return ports.run(collection, pipeline, plan, run)
+        return collection, pipeline
 
-    async def index_order(self, path: str) -> Document:
-        indexes = () if (collection := self._collection) is None else ready_indexes(collection)
-        return order_of_index([index.spec for index in indexes], path)
+    async def orders_of_queries(self) -> Counter[ScanOrder]:
+        return self._orders
+
+    async def order_of_plan(self, pipeline: Pipeline, run: Run) -> ScanOrder | None:
+        collection, pipeline = self._resolved(pipeline)
+        read = only_planned(read_of(pipeline, run.env))
+        plan = self._ports.plan(collection, read, is_nested=True)
+        return None if plan is None else order_of_plan(plan)
 
     @pausable
     async def index_entries(
@@ -376,7 +392,7 @@ class Foreign:
         """Return the documents of some reads, or None if one would scan the collection."""
         ports, found = self._ports, []
         for read in reads:
-            plan = ports.plan(self._collection, read, is_nested=True)
+            plan = self._plan(self._collection, read)
             if plan is None or (plan.access and plan.access.scans_collection):
                 return None
             async for records in plan.open().batches(lambda: ports.op):

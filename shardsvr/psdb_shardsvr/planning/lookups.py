@@ -62,8 +62,8 @@ class Lookup:
     """
 
     __slots__ = (
-        "_is_exact", "_is_incomplete", "_scans", "_spec", "_state", "docs_examined",
-        "guard", "keys_examined", "others", "plan",
+        "_is_exact", "_is_incomplete", "_spec", "_state", "docs_examined",
+        "guard", "keys_examined", "others", "plan", "scans",
     )  # fmt: skip
 
     def __init__(
@@ -79,7 +79,7 @@ class Lookup:
         self.plan = plan
         self._spec = spec
         self.others = others
-        self._scans = scans
+        self.scans = scans
         self._is_exact = is_exact
         self._is_incomplete = False
         self.guard: GuardRule | None = None
@@ -102,7 +102,7 @@ class Lookup:
         plan = self.plan
         most = KEYS_MAX + 1
         if plan.keys_max < KEYS_MAX:
-            most = min(most, plan.keys_max + sum([len(ranges) for _, ranges, _ in self._scans]))
+            most = min(most, plan.keys_max + sum([len(ranges) for _, ranges, _ in self.scans]))
         if not self._is_exact:
             found = self._filtered(self._candidates(most), limit, most - 1)
         else:
@@ -177,7 +177,7 @@ class Lookup:
                 return
 
     def _in_ranges(self, limit: int) -> Iterator[Record]:
-        state, scans = self._state, self._scans
+        state, scans = self._state, self.scans
         if not scans:
             return _scanned(state, limit)
         if len(scans) > 1:
@@ -198,7 +198,7 @@ class Lookup:
 
     def count(self) -> int | None:
         """Return the number of matches, from the index alone if it answers the whole filter."""
-        state, scans = self._state, self._scans
+        state, scans = self._state, self.scans
         if self._is_exact and len(scans) == 1 and not self.plan.branch and sees_latest(state):
             index, ranges, _ = scans[0]
             ids = state.collection.id_index  # without its tree, it can only estimate
@@ -245,9 +245,9 @@ class Lookup:
         `needed` has the paths that the caller reads. As in a covered plan, documents do not count
         as examined if the index has those paths.
         """
-        if not self._scans:
+        if not self.scans:
             self._state.collection.scans += 1
-        for index in {index for index, _, _ in self._scans}:
+        for index in {index for index, _, _ in self.scans}:
             index.accesses += 1
         if needed is not None and self._is_exact and self.plan.covers(needed):
             self.docs_examined = 0

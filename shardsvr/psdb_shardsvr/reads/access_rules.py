@@ -133,7 +133,7 @@ def _look_up(source: Source, read: Read) -> tuple[Lookup, list[Record]] | None:
 
 def _plan_of_lookup(source: Source, read: Read, lookup: Lookup, records: list[Record]) -> ReadPlan:
     lookup.charge(source.op, read.needed, is_nested=source.is_nested)
-    return ReadPlan(source, read, None, read.after_selection, records[read.skip :])
+    return ReadPlan(source, read, None, read.after_selection, records[read.skip :], lookup.scans)
 
 
 @pausable

@@ -13,6 +13,7 @@ from psdb_query.stages.model import Stage
 from psdb_query.stages.statistics import Work
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.planning import Plan, next_records
+from psdb_shardsvr.planning.lookup_plans import Scan
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.source import Source
 from psdb_store.records.record import Record
@@ -25,6 +26,7 @@ class ReadPlan(Struct):
         access: The query plan, or None if `found` has all records.
         done: The number of the pipeline's stages that the records have passed.
         found: Records that have been read already. For a count, only their number matters.
+        scans: The index scans of the lookup that has found them, if one has.
         nearest_first: See `Run.nearest_first`.
         metadata: The kinds of record metadata that the stages read.
         execution: The execution of `access`, once the plan is open.
@@ -36,6 +38,7 @@ class ReadPlan(Struct):
     access: Plan | None
     done: int
     found: Sequence[Any] = ()
+    scans: Sequence[Scan] | None = None
     nearest_first: Any = None
     metadata: frozenset[str] = frozenset()
     execution: Any = None

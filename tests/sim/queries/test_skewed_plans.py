@@ -235,6 +235,32 @@ def test_an_operand_of_and_is_not_copied_ahead_of_an_earlier_one(read):
     assert not cost["uses", "prefilterJoins"]
 
 
+IS_ODD, IS_FIRST = {"$mod": ["$_id", 2]}, {"$eq": ["$k", 1]}
+
+
+@on_a_member
+@pytest.mark.parametrize(
+    ("computed", "conditions", "copies"),
+    [
+        (IS_FIRST, [IS_ODD], False),
+        ({"$cond": [IS_FIRST, {"$ifNull": ["$no", True]}, False]}, [IS_ODD, IS_ODD], False),
+        ({"$eq": [{"$abs": "$k"}, 1]}, [IS_ODD], True),
+        (IS_FIRST, [{"$divide": [{"$toInt": "$z"}, "$_id"]}, IS_ODD], True),
+    ],
+)
+def test_a_condition_is_copied_only_ahead_of_what_can_fail(read, computed, conditions, copies):
+    spec = {"z": True, "$and": [{"$expr": each} for each in conditions]}
+    found, cost = read("c", {"$set": {"z": computed}}, {"$match": spec})
+    assert [each["_id"] for each in found] == [1, 39, 77]
+    assert bool(cost["uses", "prefilterJoins"]) == copies
+
+
+def test_a_copy_that_selects_an_index_passes_a_cheap_stage(read):
+    is_next = {"z": True, "$expr": {"$eq": ["$t", {"$add": ["$$i", 1]}]}}
+    found, cost = read("timed", {"$set": {"z": IS_FIRST}}, {"$match": is_next}, let={"i": 0})
+    assert ([each["t"] for each in found], cost["documents"]) == ([1], 1)
+
+
 def test_a_condition_after_a_join_fails_on_a_document_that_its_guard_admits(read):
     guarded = {"j.k": 0, "$expr": {"$eq": [{"$toInt": {"$concat": ["x", {"$type": "$k"}]}}, 1]}}
     answer, cost = read("c", join("c", **BY_K), {"$match": guarded})
@@ -414,7 +440,7 @@ def test_a_join_of_a_view_keeps_the_order_of_its_index(read, view):
     stage = join(view, where({"$ne": ["$$i", "$t.no"]}), localField="k", foreignField="k")
     found, cost = read("c", stage, {"$set": {"j": "$j._id"}})
     assert [each["j"] for each in found] == [[*range(n % 19, 600, 20)][::-1] for n in range(LOCAL)]
-    assert bool(cost["uses", "fullRead"]) == (view != "unwound")
+    assert cost["uses", "fullRead"]
 
 
 @on_a_member

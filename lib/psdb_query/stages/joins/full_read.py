@@ -12,6 +12,10 @@ advance, so there can be several attempts:
 2. At the cost of decoding every document.
 3. If the documents were too large for the work spent, whenever that has quadrupled.
 
+Some reads gain little from columns: those that follow an index with further fields, and those that
+sort their documents ahead of a stage such as `$unwind`. They are attempted only if they also
+examine fewer documents than the queries.
+
 A read with an unindexed join also decodes the whole joined collection, whereas a lookup of a few
 documents only scans one column of it. That cost postpones the read while lookups fetch few.
 
@@ -67,8 +71,8 @@ class FullRead:
         self._foreign, self._run, self._context = foreign, run, context
         self._stages = stages
         self._query_work = QUERY_WORK * foreign.query_cost
-        self._spent = self._served = 0
-        self._expected = self._least = 0.0
+        self._spent = self._served = self._examined = 0
+        self._expected = self._least = self._most = 0.0
         self._size = self._waiting = self._hashing_work = 0
         self._fetched: int | None = None
         self._is_first = True
@@ -92,7 +96,8 @@ class FullRead:
         """
         before = self._foreign.examined
         yield
-        self._spent += weight * (self._foreign.examined - before)
+        self._examined += (examined := self._foreign.examined - before)
+        self._spent += weight * examined
         self._served += served
 
     def count_query(self) -> None:
@@ -109,7 +114,7 @@ class FullRead:
         return work <= self.mean + self._query_work
 
     async def is_due(self, waiting: int) -> bool:
-        """Return whether to call `attempt`. The expected work of `waiting` new keys counts too."""
+        """Return whether to call `begins`. The expected work of `waiting` new keys counts too."""
         # The read is a query itself, and so is a router's request for the size.
         self._expected = self.expected(waiting) - 2 * self._query_work
         self._waiting = waiting
@@ -143,38 +148,53 @@ class FullRead:
                     work += (await joined.size() or 0) * COLUMN_SPEEDUP * joined.query_cost
         return work
 
-    async def attempt(
-        self,
-        read: Callable[[], AsyncIterator[Batch]],
-        useful: float = inf,
-        order: MatchOrder | None = None,
-    ) -> Batch | None:
-        """Return the documents of a read, or None if the join is to continue with queries.
+    async def begins(self, useful: float = inf) -> bool:
+        """Return whether to `attempt` a read that is due, given its stages.
 
         `useful` is the largest result that would serve the join better than its queries.
-        `order` is that of the queries' index, which clients see in unsorted matches.
         """
         is_last, self._is_first = self._expected >= self._size, False
-        most = useful if is_last else min(self._expected, useful)
+        self._most = most = useful if is_last else min(self._expected, useful)
         view = await self._foreign.view()
         stages = self._stages + (() if view is None else view.stages)
         if most < self._size and all(each.one_to_one or each.name == "$sort" for each in stages):
-            return None
+            return False
         joined = [self._run.ports.foreign(*ns) for each in stages for ns in each.foreign]
         if joined and not is_last:
-            return None
+            return False
         self._is_open = self._foreign.survives_errors or not any(map(stage_can_fail, stages))
         if self._is_open and "filteredHashJoin" not in self._context.disabled:
             with self.optional():
                 self._hashing_work = await self._work_of_hashing(stages)
-        if not self._is_open or self._prefers_filtered_scans or not self._context.uses("fullRead"):
-            return None
+        if (
+            not self._is_open
+            or self._prefers_filtered_scans
+            or "fullRead" in self._context.disabled
+        ):
+            return False
         self._least = 4 * self._expected if is_last else 0
+        with self.optional():
+            return None not in [await each.size() for each in joined]
+        return False
+
+    def spares_documents(self, count: int | None) -> bool:
+        """Return whether further queries would examine more than `count` documents, or than all."""
+        # The documents of later batches are unknown, and are assumed to need half the work so far.
+        remaining = self._examined * max(self._waiting / max(self._served, 1), 0.5)
+        return remaining > 2 * (self._size if count is None else count)  # each has an index entry
+
+    async def attempt(
+        self, read: Callable[[], AsyncIterator[Batch]], order: MatchOrder | None = None
+    ) -> Batch | None:
+        """Return the documents of a read, or None if the join is to continue with queries.
+
+        `order` is that of the queries' index, which clients see in unsorted matches.
+        """
+        self._context.note_use("fullRead")
+        is_last = self._expected >= self._size
         bytes_max = min(self._run.memory_bytes, int(self._expected * _DOCUMENT_BYTES))
         with self.optional():
-            if None in [await each.size() for each in joined]:
-                return None
-            found = await collect(read(), bytes_max, most)
+            found = await collect(read(), bytes_max, self._most)
             self._is_open = found is None and (not is_last or bytes_max < self._run.memory_bytes)
             if found and order:
                 return order.arranged(found, self._context, self._run.env)

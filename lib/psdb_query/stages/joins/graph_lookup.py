@@ -164,7 +164,8 @@ class _Graph:
 
     async def _neighbors(self, frontier: dict[Any, Any]) -> Batch:
         is_view = isinstance(self.foreign, ExpandedView)
-        if self.indexed and is_view and await self.full_read.is_due(0):
+        is_due = self.indexed and is_view and await self.full_read.is_due(0)
+        if is_due and await self.full_read.begins():
             read = partial(self.foreign.run, self.stage.pipeline, self.run)
             if (found := await self.full_read.attempt(read)) is not None:
                 self.table, self.indexed = HashTable(self.stage.connect_to, self.collation), False

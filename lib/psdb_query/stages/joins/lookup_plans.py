@@ -64,18 +64,26 @@ from psdb_query.stages.joins.hash_join import (
     single_values,
 )
 from psdb_query.stages.joins.lookahead import Lookahead
-from psdb_query.stages.joins.match_order import MatchOrder, order_of_queries
+from psdb_query.stages.joins.match_order import (
+    WITH_RECORD_ID,
+    MatchOrder,
+    Reading,
+    is_cheap_on_documents,
+    match_order,
+    shows_order,
+)
 from psdb_query.stages.joins.subqueries import (
     KEEPING_ORDER,
     equals_any,
     has_many_matches,
     restricted,
 )
-from psdb_query.stages.joins.time_bounds import series_length, skips_by_time
-from psdb_query.stages.joins.views import ExpandedView, stored_of
+from psdb_query.stages.joins.time_bounds import bounds_time, series_length
+from psdb_query.stages.joins.views import ExpandedView, stored_of, stored_path_of
 from psdb_query.stages.model import Run, StageContext, collect, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource
+from psdb_query.stages.scan_order import NATURAL_ORDER, ScanOrder, most_frequent
 
 LOOKUP_VALUES: Final = 8192
 """The most values in one index lookup, which is planned without pause points."""
@@ -137,6 +145,8 @@ class Join:
         """The leading stages of the sub-pipeline that a full read applies."""
         self._order = MatchOrder({})
         """The order of the index whose queries a full read replaces."""
+        self._reading: Reading | None = None
+        """The stages and the plan of the full read, once the join has attempted it."""
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         """Return the foreign documents for each local document, whose environment is in `envs`."""
@@ -156,13 +166,19 @@ class Join:
         view = await self.foreign.view() or self._full_scan
         return compile_slice(self._stage, [*view.spec, *stages])
 
-    async def _skips_by_time(self, stages: Iterable[Document]) -> bool:
-        """Return whether a query with the equality and some stages skips a series' history."""
+    async def _bounds_time(self, stages: Iterable[Document]) -> bool:
+        """Return whether a query with some stages can skip the history of a series."""
         if self._pipeline.needs_index or self._pipeline.source_stage is not None:
             return False
-        equality: list[Document] = [{"$match": {self._path: 0}}] if self._path else []
-        query = await self._after_view(*equality, *stages)
-        return await skips_by_time(self.foreign, query) and self._context.uses("seriesScan")
+        query = await self._after_view(*stages)
+        return bounds_time(self.foreign, query) and self._context.uses("seriesScan")
+
+    async def _has_natural_order(self, query: Pipeline, env: Env) -> bool:
+        """Return whether the plan of a query would return its matches as a scan does."""
+        with self._full_read.optional():
+            scan = await self.foreign.order_of_plan(query, replace(self._run, env=env))
+            return scan == NATURAL_ORDER
+        return False
 
     @property
     def _full_scan(self) -> Pipeline:
@@ -248,35 +264,69 @@ class Join:
         return self._repeats_values or isinstance(self.foreign, ExpandedView)
 
     async def _attempt_full_read(
-        self, reader: Pipeline, path: str, *, is_equality: bool, useful: float = inf
+        self, reader: Pipeline, equated: str, useful: float = inf
     ) -> Batch | None:
-        """Try to read the input of a pipeline, in the order of the queries on an indexed path."""
-        if path:
-            whole = await self.foreign.view() or self._full_scan
-            if self._prefix:
-                whole = compile_slice(self._stage, [*whole.spec, *self._prefix])
-            kept = await order_of_queries(
-                self.foreign, path, whole, reader, is_equality=is_equality
-            )
-            if kept is None:
-                self._full_read.give_up()
-                return None
-            self._order = kept
-            if kept.precedes_stages:
-                pruned = compile_slice(self._stage, [*whole.spec, *self._projection(reader)])
-                return await self._attempt_stored_read(pruned, useful)
-        read = partial(self._read_all, self._prefix, reader)
-        return await self._full_read.attempt(read, useful, self._order)
+        """Try to read the input of a pipeline, in the order of the queries.
 
-    async def _attempt_stored_read(self, whole: Pipeline, useful: float) -> Batch | None:
-        """Try to read and arrange the input of a full read's stages, and then apply those."""
-        leading = [{"$match": whole.match.spec}] if whole.match else []
-        source = compile_slice(self._stage, [*leading, *self._projection(whole)])
-        read = partial(stored_of(self.foreign).run, source, self._run)
-        if (found := await self._full_read.attempt(read, useful, self._order)) is not None:
-            with self._full_read.optional():
-                return await collect(whole.run(rechunk(found), self._run), self._run.memory_bytes)
+        `equated` is the path that those compare with their values, or nothing for a range.
+        """
+        if not await self._full_read.begins(useful):
+            return None
+        with self._full_read.optional():
+            # The first attempt decides, because a source counts an abandoned read as a query.
+            if self._reading is None:
+                self._reading = await self._plan_full_read(reader, equated)
+            if not await self._is_worth_reading(self._reading, equated):
+                return None
+            if self._order.precedes_stages:
+                return await self._attempt_stored_read(self._reading.pipeline, reader)
+            read = partial(self._read_all, self._prefix, reader)
+            return await self._full_read.attempt(read, self._order)
         return None
+
+    async def _plan_full_read(self, reader: Pipeline, equated: str) -> Reading:
+        """Find the plan of the full read, and set `_order`, if the order of its result matters."""
+        whole = await self._after_view(*self._prefix)
+        if not shows_order(whole, reader):
+            return Reading(whole, None)
+        query = await self._after_view(*self._pipeline.spec)
+        queries, read = (
+            Reading(query, await self._order_of_queries()),
+            Reading(whole, NATURAL_ORDER),
+        )
+        if whole.stages:
+            prefix = compile_slice(self._stage, self._prefix)
+            read = Reading(whole, await self.foreign.order_of_plan(prefix, self._run))
+        stored = equated and (stored_path_of(self.foreign, equated) or equated)
+        self._order = match_order(queries, read, reader, stored)
+        return read
+
+    async def _is_worth_reading(self, read: Reading, equated: str) -> bool:
+        """Require of a read that gains little from columns that it spares documents."""
+        order, entries = self._order, None
+        has_costly_stages = order.precedes_stages and not is_cheap_on_documents(read.pipeline)
+        if has_costly_stages or read.varying().keys() - {equated}:
+            entries = await read.entries(stored_of(self.foreign))
+        if entries is None and not (order.has_record_ids or has_costly_stages):
+            return True
+        return self._full_read.spares_documents(entries)
+
+    async def _order_of_queries(self) -> ScanOrder | None:
+        return most_frequent(await self.foreign.orders_of_queries())
+
+    async def _attempt_stored_read(self, whole: Pipeline, reader: Pipeline) -> Batch | None:
+        """Try to read and arrange the input of a full read's stages, and then apply those."""
+        if whole.dependencies.calls_scripts or whole.dependencies.metadata:
+            self._full_read.give_up()
+            return None
+        pruned = compile_slice(self._stage, [*whole.spec, *self._projection(reader)])
+        leading = [{"$match": pruned.match.spec}] if pruned.match else []
+        last = [WITH_RECORD_ID] if self._order.has_record_ids else []
+        source = compile_slice(self._stage, [*leading, *self._projection(pruned), *last])
+        read = partial(stored_of(self.foreign).run, source, self._run)
+        if (found := await self._full_read.attempt(read, self._order)) is None:
+            return None
+        return await collect(pruned.run(rechunk(found), self._run), self._run.memory_bytes)
 
     def _waiting_queries(self, envs: list[Env], values: list[list[Any]]) -> list[int]:
         """Return the number of subqueries that remain at each document, or 0 if it needs none."""
@@ -319,6 +369,8 @@ class RandomViewJoin(Join):
 class TimeSeriesJoin(Join):
     """A nested loop that changes to `fallback` if its queries fail, or would cost more than that.
 
+    It also changes if a query follows an index, whose order the fallback's scan would not have.
+
     Args:
         length: The length of a series, if the fallback can decode only the series that it needs.
     """
@@ -359,11 +411,20 @@ class TimeSeriesJoin(Join):
             if waiting:
                 if work.expected(waiting) >= self._work_of_fallback(size, waiting):
                     break
+                if not self._queries and not await self._scans(env, own):
+                    break
                 work.count_query()
                 self._queries += 1
             with work.counting(bool(waiting), _SEEK_WORK):
-                results.append(await self._subquery(env, self._path, own))
+                found = await self._subquery(env, self._path, own)
+            if (await self.foreign.orders_of_queries()).keys() - {NATURAL_ORDER}:
+                break
+            results.append(found)
         return results
+
+    async def _scans(self, env: Env, values: list[Any]) -> bool:
+        query = restricted(self._pipeline, self._path, values) if self._path else self._pipeline
+        return await self._has_natural_order(query, env)
 
 
 def varies(needs: Dependencies, stage: JoinStage) -> bool:
@@ -414,7 +475,7 @@ class EqualityJoin(Join):
     async def _consider_full_read(self, waiting: int) -> None:
         may_gain = waiting and self._mode == "index" and self._repeats_work
         if may_gain and await self._full_read.is_due(waiting):
-            found = await self._attempt_full_read(self._pipeline, self._path, is_equality=True)
+            found = await self._attempt_full_read(self._pipeline, self._path)
             if found is not None:
                 self._table = await self._new_table().load(rechunk(found), self._run, None, inf)
                 self._mode, self.builds_results, self._cache = "hash", False, {}
@@ -565,11 +626,12 @@ class EqualityPipelineJoin(EqualityJoin):
 
     async def bounded_by_time(self) -> Join:
         # The scan applies its filters to documents that no local document may need.
-        is_safe = not any(map(stage_can_fail, compile_slice(self._stage, self._prefix).stages))
-        if is_safe and await self._skips_by_time(self._prefix):
-            self._scan_filters = self._prefix
+        filters = compile_slice(self._stage, self._prefix)
+        if not any(map(stage_can_fail, filters.stages)) and await self._bounds_time(self._prefix):
+            if await self._has_natural_order(restricted(filters, self._path, [0]), self._run.env):
+                self._scan_filters = self._prefix
         elif length := series_length(self.foreign, self._path):  # or a filtered scan is cheaper
-            if await self._skips_by_time(self._pipeline.spec):
+            if await self._bounds_time(self._pipeline.spec):
                 return TimeSeriesJoin(self._stage, self._run, self, length)
         return self
 
@@ -632,6 +694,7 @@ class CorrelatedJoin(Join):
         self._compiled_rest: Pipeline | None = None
         self._has_index: bool | None = None
         self._range_path = ""
+        self._counted: Run | None = None
         self._cache: CachedInput | None = None
         # Cached documents have neither an index nor metadata.
         needs_index, later = self._pipeline.needs_index, self._pipeline.stage_dependencies[at:]
@@ -642,7 +705,7 @@ class CorrelatedJoin(Join):
 
     async def bounded_by_time(self) -> Join:
         caches_all = all(each.one_to_one for each in (await self._after_view(*self._prefix)).stages)
-        if caches_all and await self._skips_by_time(self._pipeline.spec):
+        if caches_all and await self._bounds_time(self._pipeline.spec):
             return TimeSeriesJoin(self._stage, self._run, self)
         return self
 
@@ -685,6 +748,7 @@ class CorrelatedJoin(Join):
         elif not self._prefix:
             return  # a full read would drop nothing
         count = compile_slice(self._stage, [{"$match": {path: bounds}}, {"$count": "n"}])
+        self._counted = replace(self._run, env=env)
         with self._full_read.counting():
             await collect(source.run(count, self._run))
 
@@ -729,11 +793,14 @@ class CorrelatedJoin(Join):
             if await self._full_read.is_due(waiting):
                 # Without a key, every local document filters the whole result.
                 useful = inf if self._key else self._full_read.mean * COLUMN_SPEEDUP
-                path = self._index_keys[0].path if self._index_keys else self._range_path
-                found = await self._attempt_full_read(
-                    self._rest, path, is_equality=bool(self._index_keys), useful=useful
-                )
-                self._keep(found)
+                equated = self._index_keys[0].path if self._index_keys else ""
+                self._keep(await self._attempt_full_read(self._rest, equated, useful))
+
+    async def _order_of_queries(self) -> ScanOrder | None:
+        """The count of the first query's entries can cause a full read before that query runs."""
+        if (scan := await super()._order_of_queries()) is not None or self._counted is None:
+            return scan
+        return await self.foreign.order_of_plan(self._pipeline, self._counted)
 
     @property
     def _rest(self) -> Pipeline:

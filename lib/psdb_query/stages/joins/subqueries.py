@@ -7,7 +7,6 @@ reach the index. The number of index entries for a sample of the join values dec
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any, Final
 
 from bson.regex import Regex
@@ -50,17 +49,6 @@ def may_serve(index: Document, path: str, values: list[Any], collation: Collatio
     if (collations.Collation.parse(own) if (own := index.get("collation")) else None) != collation:
         unindexed |= COLLATABLE_TYPES
     return not unindexed or (bool(values) and unindexed.isdisjoint(map(type, values)))
-
-
-def order_of_index(indexes: Iterable[Document], path: str) -> Document:
-    """Return the order of the shortest ordinary index that begins with a path, if there is one."""
-    patterns = [
-        index["key"]
-        for index in indexes
-        if next(iter(index["key"])) == path and not index.get("hidden")
-        if all(way in (1, -1) and "$" not in name for name, way in index["key"].items())
-    ]
-    return dict(min(patterns, key=len, default=()))
 
 
 async def has_many_matches(

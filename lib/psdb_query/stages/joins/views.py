@@ -6,13 +6,14 @@ stages, an index of its collection serves that filter, and the stages run only o
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
 from bson.objectid import ObjectId
 from msgspec.structs import replace
 
-from psdb_base.documents.values import SCALAR_TYPES, Document
+from psdb_base.documents.values import SCALAR_TYPES
 from psdb_query.context import Collation, CompileContext
 from psdb_query.filters import tree
 from psdb_query.filters.filter import conjuncts
@@ -20,6 +21,7 @@ from psdb_query.stages.joins.subqueries import restricted
 from psdb_query.stages.model import Run, StageContext, collect
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource
+from psdb_query.stages.scan_order import ScanOrder
 
 _PROBE: Final = ObjectId(bytes(12))
 """A constant that is recognized by its identity after the optimizer has moved its condition."""
@@ -39,6 +41,11 @@ async def open_foreign(run: Run, context: StageContext, db: str, name: str) -> F
 def stored_of(foreign: ForeignSource) -> ForeignSource:
     """Return the collection of an expanded view, and any other source unchanged."""
     return foreign.stored if isinstance(foreign, ExpandedView) else foreign
+
+
+def stored_path_of(foreign: ForeignSource, path: str) -> str | None:
+    """Return the path in `stored_of` a source to which a filter on one of its paths moves."""
+    return foreign.stored_path(path) if isinstance(foreign, ExpandedView) else path
 
 
 class ExpandedView:
@@ -100,8 +107,11 @@ class ExpandedView:
         stored = await self._indexed_path(path, values)
         return stored is not None and await self.stored.is_indexed(stored, values, collation)
 
-    async def index_order(self, path: str, /) -> Document:
-        return await self._source.index_order(path)
+    async def orders_of_queries(self) -> Counter[ScanOrder]:
+        return await self._source.orders_of_queries()
+
+    async def order_of_plan(self, pipeline: Any, run: Any) -> ScanOrder | None:
+        return await self._source.order_of_plan(pipeline, run)
 
     async def index_entries(
         self, path: str, values: list[Any], collation: Collation | None, /

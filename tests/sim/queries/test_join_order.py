@@ -1,0 +1,118 @@
+"""A join's full read has the order of the index that its queries used."""
+
+from __future__ import annotations
+
+import pytest
+from bson import Binary, DatetimeMS, Int64
+
+from parity.reads import scripts
+from parity.reads.queries import CASELESS
+from parity.simulated import simulated
+
+pytestmark = pytest.mark.slow
+USERS, COUNT = 100, 600
+EVENTS = [
+    {"_id": n, "user": n % USERS, "at": n, "kind": n % 7 > 0, "rank": -n, "name": "aB"[n // 300]}
+    for n in range(COUNT)
+]
+NEWEST = {"key": {"user": 1, "at": -1}, "name": "newest"}
+BY_USER = {"localField": "_id", "foreignField": "user"}
+
+
+@pytest.fixture(params=[False, pytest.param(True, marks=pytest.mark.workload)])
+def run(request):
+    """Return a function that runs commands, and returns the last one's results and cost."""
+    with simulated(sharded=request.param) as (deployment, _):
+        send = scripts.sender(deployment)
+
+        def commands(*steps):
+            script = [("d", each) for each in steps]
+            return [*scripts.run_measured(send, script, lambda: scripts.work_and_uses(deployment))]
+
+        if request.param:  # the router then joins
+            send("admin", {"shardCollection": "d.users", "key": {"_id": "hashed"}})
+        commands({"insert": "users", "documents": [{"_id": n} for n in range(USERS)]})
+        yield lambda *steps: commands(*steps)[-1]
+
+
+def load(*indexes, view, documents=EVENTS):
+    return (
+        {"insert": "events", "documents": documents},
+        {"createIndexes": "events", "indexes": list(indexes)},
+        {"create": "v", "viewOn": "events", "pipeline": view},
+    )
+
+
+def join(**fields):
+    stages = {"$lookup": {"from": "v", "as": "e", **fields}}, {"$project": {"e": "$e._id"}}
+    return {"aggregate": "users", "pipeline": list(stages), "cursor": {}}
+
+
+def correlated(operator, path):
+    return {"let": {"u": "$_id"}, "pipeline": [{"$match": {"$expr": {operator: [path, "$$u"]}}}]}
+
+
+def ids(found):
+    return {each["_id"]: each["e"] for each in found}
+
+
+NEWEST_FIRST = {user: [*range(user, COUNT, USERS)][::-1] for user in range(USERS)}
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_an_index_that_a_join_cannot_use_does_not_change_its_order(run, in_transaction):
+    partial = {"key": {"user": 1}, "name": "logins", "partialFilterExpression": {"kind": False}}
+    session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
+    options = session | {"startTransaction": True} if in_transaction else {}
+    found, cost = run(*load(NEWEST, partial, view=[{"$unset": "at"}]), join(**BY_USER) | options)
+    assert ids(found) == NEWEST_FIRST
+    assert cost["uses", "fullRead"]
+
+
+def test_a_join_has_the_collation_of_its_index(run):
+    index = {"key": {"user": 1, "name": -1}, "name": "i", "collation": CASELESS}
+    found, cost = run(*load(index, view=[{"$unset": "at"}]), join(**BY_USER))
+    assert ids(found)[99] == [399, 499, 599, 99, 199, 299]
+    assert cost["uses", "fullRead"]
+
+
+def test_a_read_that_follows_another_index_has_the_ties_of_the_queries(run):
+    indexes = {"key": {"user": 1}, "name": "u"}, {"key": {"kind": 1, "rank": 1}, "name": "k"}
+    same = {"$and": [{"$eq": ["$user", {"$mod": ["$$u", 2]}]}, {"$ne": ["$$u", -1]}]}
+    documents = [each | {"user": each["_id"] % 4} for each in EVENTS]
+    found, cost = run(
+        *load(*indexes, view=[{"$match": {"kind": True}}], documents=documents),
+        join(let={"u": "$_id"}, pipeline=[{"$match": {"$expr": same}}]),
+    )
+    assert ids(found) == {u: [n for n in range(u % 2, COUNT, 4) if n % 7] for u in range(USERS)}
+    assert cost["uses", "fullRead"]
+
+
+def test_a_join_by_a_range_reads_once_beside_a_compound_index(run):
+    indexes = {"key": {"at": 1}, "name": "at"}, {"key": {"kind": 1, "rank": 1}, "name": "k"}
+    documents = [{"_id": n, "at": -n, "kind": n % 100 == 0, "rank": n % 7} for n in range(3000)]
+    view = [{"$match": {"kind": True}}]
+    found, cost = run(
+        *load(*indexes, view=view, documents=documents), join(**correlated("$lte", "$at"))
+    )
+    by_rank = sorted(range(0, 3000, 100), key=lambda n: n % 7)
+    assert ids(found) == dict.fromkeys(range(USERS), by_rank)
+    assert cost["documents"] <= USERS + 4 * len(by_rank)
+
+
+def test_a_join_of_a_time_series_has_the_order_of_its_index(run):
+    measurements = [each | {"t": DatetimeMS(each["at"])} for each in EVENTS]
+    partial = {"key": {"user": 1}, "name": "some", "partialFilterExpression": {"user": 5}}
+    found, cost = run(
+        {"create": "events", "timeseries": {"timeField": "t", "metaField": "user"}},
+        {"dropIndexes": "events", "index": "user_1_t_1"},
+        *load(
+            {"key": {"user": 1, "t": -1}, "name": "newest"},
+            partial,
+            view=[{"$unset": "t"}],
+            documents=measurements,
+        ),
+        join(**BY_USER),
+    )
+    assert ids(found) == NEWEST_FIRST
+    assert cost["uses", "fullRead"]
