@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from psdb_query.stages.joins.correlated_join import CorrelatedJoin
 from psdb_query.stages.joins.documents_join import DocumentsJoin
 from psdb_query.stages.joins.lookup_plans import (
-    CorrelatedJoin,
     EqualityJoin,
     EqualityPipelineJoin,
     Join,
