@@ -222,11 +222,12 @@ def on_checkout(scenario, checkout, *options, function="measure"):
     if checkout is None:
         return getattr(scripts, function)(scenario.placed, scenario.sharded, *options)
     roots = ("tests", ".", "lib", "router", "shardsvr", "configsvr")
+    path = os.pathsep.join(str(checkout / root) for root in roots)
     installed = checkout / ".venv/bin/python"
     output = subprocess.check_output(
         [installed if installed.exists() else sys.executable, scripts.__file__],
         input=pickle.dumps((function, scenario.placed, scenario.sharded, *options)),
-        env=os.environ | {"PYTHONPATH": os.pathsep.join(str(checkout / root) for root in roots)},
+        env=os.environ | {"PYTHONPATH": path, "PYTHONHASHSEED": "0"},  # two runs must plan alike
     )
     return pickle.loads(output)
 

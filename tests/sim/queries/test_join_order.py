@@ -100,6 +100,15 @@ def test_a_join_by_a_range_reads_once_beside_a_compound_index(run):
     assert cost["documents"] <= USERS + 4 * len(by_rank)
 
 
+def test_a_narrow_range_of_another_index_is_read_once(run):
+    indexes = {"key": {"user": 1}, "name": "user"}, {"key": {"rank": 1}, "name": "rank"}
+    documents = [{"_id": n, "user": n % 200, "rank": -n} for n in range(3000)]
+    view = [{"$match": {"rank": {"$gt": -400}}}]
+    found, cost = run(*load(*indexes, view=view, documents=documents), join(**BY_USER))
+    assert ids(found) == {u: [u, u + 200] for u in range(USERS)}
+    assert cost["documents"] < 1000
+
+
 def test_a_join_of_a_time_series_has_the_order_of_its_index(run):
     measurements = [each | {"t": DatetimeMS(each["at"])} for each in EVENTS]
     partial = {"key": {"user": 1}, "name": "some", "partialFilterExpression": {"user": 5}}

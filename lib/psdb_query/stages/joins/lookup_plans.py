@@ -292,13 +292,25 @@ class Join:
 
     async def _is_worth_reading(self, read: Reading, equated: str) -> bool:
         """Require of a read that gains little from columns that it spares documents."""
+        if self._full_read.spares_documents(None):
+            return True  # a count would cost a router a query
         order, entries = self._order, None
         has_costly_stages = order.precedes_stages and not is_cheap_on_documents(read.pipeline)
         if has_costly_stages or read.varying().keys() - {equated}:
             entries = await read.entries(stored_of(self.foreign))
-        if entries is None and not (order.has_record_ids or has_costly_stages):
-            return True
+        if entries is None:
+            if not (order.has_record_ids or has_costly_stages):
+                return True
+            entries = await self._entries_in(*read.leading_range())
         return self._full_read.spares_documents(entries)
+
+    async def _entries_in(self, path: str, bounds: Document) -> int | None:
+        """Count the stored documents in a range, if an index can do that."""
+        stored = stored_of(self.foreign)
+        if not bounds or not await stored.is_indexed(path, [], self._collation):
+            return None
+        count = compile_slice(self._stage, [{"$match": {path: bounds}}, {"$count": "n"}])
+        return sum(int(row["n"]) for row in await collect(stored.run(count, self._run)) or ())
 
     async def _order_of_queries(self) -> ScanOrder | None:
         return most_frequent(await self.foreign.orders_of_queries())

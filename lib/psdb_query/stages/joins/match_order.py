@@ -25,7 +25,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from psdb_base.documents.values import Document
+from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Collation, CompileContext, Env
@@ -90,11 +90,20 @@ class Reading(NamedTuple):
     pipeline: Pipeline
     scan: ScanOrder | None
 
+    def _conditions(self) -> list[tree.Node]:
+        filters = [each.filter for each in (self.pipeline.match, self.pipeline.prefilter) if each]
+        return [node for each in filters for node in conjuncts(each.tree)]
+
     def fixed(self) -> Document:
         """Return the paths that its filter equates with constants, and those."""
-        filters = [each.filter for each in (self.pipeline.match, self.pipeline.prefilter) if each]
-        nodes = [node for each in filters for node in conjuncts(each.tree)]
+        nodes = self._conditions()
         return {n.path: n.value for n in nodes if type(n) is tree.Compare and n.op == "$eq"}
+
+    def leading_range(self) -> tuple[str, Document]:
+        """Return the first field of its index, and the comparisons of that with scalars."""
+        path = self.scan.key[0][0] if self.scan and self.scan.key else ""
+        compared = [n for n in self._conditions() if type(n) is tree.Compare and n.path == path]
+        return path, {n.op: n.value for n in compared if type(n.value) in SCALAR_TYPES}
 
     def varying(self) -> Document:
         """Return the fields of the scan's order that are not `fixed`."""
