@@ -15,7 +15,7 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-release test-image test-windows coverage replay explore explore-operating soak compat \
+.PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-release test-image test-windows coverage replay explore explore-operating explore-outages soak compat \
   parity jstests tools lint format docs bench bench-scale dist lock platforms clean
 
 help:
@@ -34,6 +34,7 @@ help:
 	@echo "make replay       rerun a simulation, e.g. ARGS=\"sharded --seed 25 --log\""
 	@echo "make explore      run every request against every change of placement, in the simulator"
 	@echo "make explore-operating  the same for changes of shards, restarts and wrong clocks"
+	@echo "make explore-outages    the same for the waits and errors while a replica set is down"
 	@echo "make soak         run the randomized tests for hours"
 	@echo "make compat       run PyMongo's own test suite against PSDB"
 	@echo "make parity       send generated work to PSDB and MongoDB, and show the differences"
@@ -138,6 +139,9 @@ explore: install
 
 explore-operating: install
 	@PYTHONPATH=tests $(BIN)/python -m sim.explorer.operating $(ARGS)
+
+explore-outages: install
+	@PYTHONPATH=tests $(BIN)/python -m sim.explorer.outages $(ARGS)
 
 tools:
 	@bash tests/tools.sh
