@@ -170,6 +170,8 @@ async def release_section(migrations: Migrations, identifier: Any, ns: str) -> N
         if "." in ns:
             before, row = migrations.sharding.ownership(ns), reply.get("ownership")
             migrations.sharding.store_ownership(unit, ns, row)
+            # Otherwise the first unsharded request would need the config primary.
+            migrations.sharding.store_database_of(unit, ns, reply)
             database = reply.get("database") or {}
             if row is not None and database.get("primary") == migrations.identity.shard_name:
                 migrations.sharding.store_key_change(unit, ns, before, row)

@@ -159,10 +159,14 @@ class ShardingState:
         engine = self._storage.engine
         with engine.unit() as unit:
             self.store_ownership(unit, ns, reply.get("ownership"))
-            if ns.partition(".")[0] not in self.sections.closed:
-                self.store_database(unit, ns.partition(".")[0], reply.get("database"))
+            self.store_database_of(unit, ns, reply)
             unit.commit()
         await engine.committed(engine.log_end)
+
+    def store_database_of(self, unit: WriteUnit, ns: str, metadata: Document) -> None:
+        """Write the database of a collection's metadata, unless a section's holder is about to."""
+        if (db := ns.partition(".")[0]) not in self.sections.closed:
+            self.store_database(unit, db, metadata.get("database"))
 
     async def fetch_metadata(self, ns: str) -> Document:
         """Fetch this shard's metadata from the config server, incrementally if possible.

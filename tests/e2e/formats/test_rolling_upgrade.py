@@ -7,7 +7,7 @@ The release is extracted from the Git history, and runs with the current depende
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from datetime import datetime
 from functools import partial
 from itertools import count, pairwise
@@ -17,6 +17,7 @@ import pytest
 from bson import DBRef
 from bson.raw_bson import RawBSONDocument
 from pymongo import MongoClient
+from pymongo.errors import PyMongoError
 
 from psdb.tools import status
 from psdb_base.encoding.bson_codec import encode
@@ -181,8 +182,11 @@ def test_a_rolling_upgrade_loses_no_write(release, version, tmp_path):
             assert list(member.dbpath.glob("derived/*/*"))
 
 
-def start_cluster(stack, release, tmp_path):
-    """Start a config server, two routers, and the sets `a` and `b`, which are not added yet."""
+def start_cluster(stack, release, tmp_path, size=1):
+    """Start config servers, two routers, and the sets `a` and `b`, which are not added yet.
+
+    The members after the first of a set have a number in their names.
+    """
 
     def start(name, *arguments):
         server = Server(list(arguments), tmp_path / name)
@@ -191,11 +195,13 @@ def start_cluster(stack, release, tmp_path):
 
     sets, hosts = {}, {}
     for name, role in [("config", "configsvr"), ("a", "shardsvr"), ("b", "shardsvr")]:
-        member = sets[name] = start(name, role, "--replSet", name, "--dbpath", f"{tmp_path}/{name}")
-        rows = [{"_id": 0, "host": f"127.0.0.1:{member.port}"}]
+        names = [name, *(f"{name}{n}" for n in range(1, 1 if name == "b" else size))]
+        for one in names:
+            sets[one] = start(one, role, "--replSet", name, "--dbpath", f"{tmp_path}/{one}")
+        rows = [{"_id": n, "host": f"127.0.0.1:{sets[one].port}"} for n, one in enumerate(names)]
         config = {"_id": name, "members": rows, "configsvr": name == "config"}
-        ask(member, {"replSetInitiate": config})
-        hosts[name] = f"{name}/{rows[0]['host']}"
+        ask(sets[name], {"replSetInitiate": config})
+        hosts[name] = f"{name}/{','.join(row['host'] for row in rows)}"
     routers = [start(name, "router", "--configdb", hosts["config"]) for name in ("r0", "r1")]
     return sets, hosts, routers
 
@@ -304,6 +310,94 @@ def test_a_cluster_is_upgraded_while_the_balancer_moves_chunks(release, routers_
         assert db.items.count_documents({}) == DOCUMENTS + len(rounds)
         assert sum(item["k"] for item in db.items.find({"k": {"$gt": 0}})) == len(rounds)
         assert sorted(entry["round"] for entry in db.log.find()) == sorted(2 * rounds)
+
+
+def until_done(operation):
+    """Repeat an operation for as long as a restart makes it fail, and return its result."""
+    results = []
+
+    def succeeds():
+        with suppress(PyMongoError):
+            results.append(operation())
+        return results
+
+    wait_until(succeeds, "an operation succeeds", seconds=90)
+    return results[0]
+
+
+def move_databases(client, number):
+    db, written = client.moving, {"_id": number}
+    until_done(partial(db.plain.replace_one, written, written, upsert=True))
+    until_done(partial(client.admin.command, "movePrimary", db.name, to="ab"[number % 2]))
+    assert until_done(partial(db.plain.count_documents, {})) == number + 1
+
+
+def drop_databases(client, number):
+    db, key, written = client.dropped, {"_id": "hashed"}, {"_id": number}
+    until_done(partial(client.admin.command, "shardCollection", "dropped.split", key=key))
+    for collection in (db.plain, db.split):
+        until_done(partial(collection.replace_one, written, written, upsert=True))
+        assert until_done(partial(collection.distinct, "_id")) == [number]
+    if number % 2:
+        until_done(db.split.drop)
+    until_done(partial(client.drop_database, db))
+
+
+@contextmanager
+def repeating(client, *operations):
+    """Run each operation in a loop. Yield a function that waits for another round of each."""
+    stop, rounds = Event(), dict.fromkeys(operations, 0)
+
+    def repeat(operation):
+        while not stop.is_set():
+            operation(client, rounds[operation])
+            rounds[operation] += 1
+
+    def wait_for_more():
+        for (operation, done), future in zip(dict(rounds).items(), futures, strict=True):
+            has_advanced = lambda: future.done() or rounds[operation] > done + 1  # noqa: B023, E731
+            wait_until(has_advanced, operation.__name__, seconds=120)
+
+    with ThreadPoolExecutor() as pool:
+        futures = [pool.submit(repeat, operation) for operation in operations]
+        try:
+            yield wait_for_more
+        finally:
+            stop.set()
+        for future in futures:
+            future.result()
+
+
+@pytest.mark.workload
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("version", list(RELEASES)[:1])
+@pytest.mark.parametrize("config_first", [True, False])
+def test_a_cluster_is_upgraded_under_moves_and_drops_of_databases(
+    release, config_first, tmp_path
+):
+    with ExitStack() as stack:
+        sets, hosts, routers = start_cluster(stack, release, tmp_path, size=3)
+        client = stack.enter_context(MongoClient([f"127.0.0.1:{one.port}" for one in routers]))
+        db, admin = client.shop, client.admin
+        for name in "ab":
+            until_done(partial(admin.command, "addShard", hosts[name]))
+        db.items.insert_many({"_id": n, "u": n, "k": 0} for n in range(DOCUMENTS))
+        admin.command("shardCollection", "shop.log", key={"round": "hashed"})
+        servers = [*sets.values(), *routers][:: 1 if config_first else -1]
+        with (
+            writing(db) as (rounds, wait_for_writes),
+            repeating(client, move_databases, drop_databases) as wait_for_changes,
+        ):
+            for server in servers:
+                assert server.stop() == 0
+                server.wrapper = ()
+                server.start()
+                wait_for_changes()
+                wait_for_writes()
+        assert db.items.count_documents({}) == DOCUMENTS + len(rounds)
+        assert sum(item["k"] for item in db.items.find({"k": {"$gt": 0}})) == len(rounds)
+        assert sorted(entry["round"] for entry in db.log.find()) == sorted(2 * rounds)
+        assert admin.command("checkMetadataConsistency")["cursor"]["firstBatch"] == []
 
 
 @pytest.mark.workload

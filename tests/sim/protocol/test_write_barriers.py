@@ -129,7 +129,6 @@ async def test_a_slow_owner_acknowledges_no_write_to_its_dropped_part(cluster, d
 @scripted
 async def test_a_dropped_name_is_writable_while_a_shard_without_chunks_is_down(cluster):
     await on_two_shards(cluster, numbered([1, 101]))
-    await cluster.data(create="unsharded")
     other, down = await stale_client(cluster), cluster.primary(C)
     down.cut_power()
     assert "not on all shards yet" in (await cluster.reply(DB, drop="c"))["errmsg"]

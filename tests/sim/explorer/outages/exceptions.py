@@ -54,8 +54,8 @@ def unfinished_move(case, needs):
 
 
 def queued_catalog_change(case, needs):
-    """Catalog changes of one database run one after another."""
-    return case.stalled not in ("none", "commit") and bool(needs.redefined)
+    """The catalog changes of one collection run one after another."""
+    return case.stalled not in ("none", "commit") and (DB, MAIN) in needs.redefined
 
 
 ROWS = (

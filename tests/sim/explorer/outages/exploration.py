@@ -58,7 +58,7 @@ def stalled(rng):
         for _ in range(4):
             yield from _requests(rng, layout, C, "stopped", "commit")
         for change, part in product(_possible(layout), (B, C)):
-            yield from _requests(rng, layout, part, rng.choice(OUTAGES[:2]), change, share=0.25)
+            yield from _requests(rng, layout, part, rng.choice(OUTAGES[:2]), change, share=0.5)
 
 
 def late_writes(rng):
@@ -96,13 +96,16 @@ class Explorer(ExitStack):
         preload()
         self._sites = {}
 
+    def site(self, case):
+        if case.site not in self._sites:
+            self._sites[case.site] = Template(Site, *case.site)
+            self.callback(self._sites[case.site].close)
+        return self._sites[case.site]
+
     def explore(self, cases, is_traced=False):
         """Return each of some cases with the same opening, and what is wrong with it, or ""."""
-        key, run = cases[0].site, run_requests if type(cases[0]) is Outage else run_late_writes
-        if key not in self._sites:
-            self._sites[key] = Template(Site, *key)
-            self.callback(self._sites[key].close)
+        run = run_requests if type(cases[0]) is Outage else run_late_writes
         try:
-            return list(zip(cases, self._sites[key].call(run, cases, is_traced), strict=True))
+            return list(zip(cases, self.site(cases[0]).call(run, cases, is_traced), strict=True))
         except ChildFailed as error:
             return [(case, f"the case fails: {str(error)[-380:]}") for case in cases]

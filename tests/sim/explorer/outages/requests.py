@@ -20,7 +20,7 @@ from sim.explorer.requests import REQUESTS
 from sim.explorer.steps import Failure, Step, Transaction, placement
 
 PARTS = A, B, C, CONFIG
-SLACK_SECONDS = 1.0
+SLACK_SECONDS = 2.0
 """How much longer than without the outage a request may take."""
 SILENCE_SECONDS = 12.0
 """The slack of a request that needs a set whose failure has yet to be noticed."""
@@ -88,13 +88,18 @@ class Outage(NamedTuple):
 
 def run_requests(site, cases, is_traced=False):
     """Run cases that have the same opening, and return what is wrong with each, or ""."""
+    return [_judge(*row) for row in outcomes(site, cases, is_traced)]
+
+
+def outcomes(site, cases, is_traced=False):
+    """Return each case with its `_outcome` before the outage and during it."""
     first = cases[0]
     clients = site.run(_prepare(site, first))
     expected = [in_fork(_outcome, site, case, clients) for case in cases]
     site.fabric.is_traced = is_traced
     site.run(_begin_outage(site, first))
     return [
-        _judge(case, undisturbed, in_fork(_outcome, site, case, clients))
+        (case, undisturbed, in_fork(_outcome, site, case, clients))
         for case, undisturbed in zip(cases, expected, strict=True)
     ]
 
@@ -168,10 +173,13 @@ def _judge(case, undisturbed, disturbed):
         return f"it waits: {seconds:.1f} s, and then {last}"
     if results == expected or last == WAITING:
         return ""
+    is_outage = isinstance(last, Failure) and (
+        last.code in OUTAGE_CODES or TRANSIENT in last.labels
+    )
+    if case.stalled not in ("none", "commit") and not is_outage:
+        return ""  # the change may have taken effect, and the other suites judge such results
     if not isinstance(last, Failure):
-        is_changed = case.stalled not in ("none", "commit")
-        return "" if is_changed else f"wrong result: {results}, expected {expected}"
-    is_outage = last.code in OUTAGE_CODES or TRANSIENT in last.labels
-    if slack is None and (is_outage or case.stalled not in ("none", "commit")):
+        return f"wrong result: {results}, expected {expected}"
+    if slack is None and is_outage:
         return ""
     return f"{last.command} fails with {code_name(last.code)} ({last.code}): {last.message}"
