@@ -47,10 +47,13 @@ class Launcher(ExitStack):
         super().__init__()
         self._mongod, self._flags, self._mongod_flags = mongod, flags, mongod_flags
         self._directory = self.enter_context(tempfile.TemporaryDirectory())
-        self._processes = []
+        self._processes = {}
 
     def has_exited(self):
-        return any(process.poll() is not None for process in self._processes)
+        return any(process.poll() is not None for process in self._processes.values())
+
+    def kill(self, port):
+        self._processes[port].kill()
 
     def standalone(self, *flags, port=0):
         dbpath = f"--dbpath={tempfile.mkdtemp(dir=self._directory)}"
@@ -75,9 +78,10 @@ class Launcher(ExitStack):
             wait_until(lambda: size > 1 or client.admin.command("hello")["isWritablePrimary"])
         return ports[0]
 
-    def cluster(self, replicas=1, routers=1, port=0):
+    def cluster(self, replicas=1, routers=1, port=0, config_members=1):
         """Start two shards, with the balancer stopped."""
-        config = f"--configdb=config_rs/127.0.0.1:{self.replica_set('config_rs', 1, '--configsvr')}"
+        seed = self.replica_set("config_rs", config_members, "--configsvr")
+        config = f"--configdb=config_rs/127.0.0.1:{seed}"
         mongos = self._mongod.with_name("mongos")
         ports = [self._launch(mongos, port and port + n, config) for n in range(routers)]
         with _connect(ports[0]) as client:
@@ -97,7 +101,7 @@ class Launcher(ExitStack):
         )
         self.callback(process.wait)
         self.callback(process.kill)
-        self._processes.append(process)
+        self._processes[port] = process
         return port
 
 

@@ -372,9 +372,7 @@ def repeating(client, *operations):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("version", list(RELEASES)[:1])
 @pytest.mark.parametrize("config_first", [True, False])
-def test_a_cluster_is_upgraded_under_moves_and_drops_of_databases(
-    release, config_first, tmp_path
-):
+def test_a_cluster_is_upgraded_under_moves_and_drops_of_databases(release, config_first, tmp_path):
     with ExitStack() as stack:
         sets, hosts, routers = start_cluster(stack, release, tmp_path, size=3)
         client = stack.enter_context(MongoClient([f"127.0.0.1:{one.port}" for one in routers]))

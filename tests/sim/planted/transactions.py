@@ -29,8 +29,8 @@ FAULTS: tuple[Fault, ...] = (
         "a read view does not wait for earlier prepared transactions",
         "sim.sharding.test_interleavings:test_a_read_view_waits_for_earlier_prepared_transactions",
         "psdb_shardsvr.transactions.prepare_conflicts",
-        "if pending.at <= at and",
-        "if False and",
+        "if one.at <= at}",
+        "if False}",
     ),
     _left_out(
         "a commit's log entry may precede its commit timestamp",

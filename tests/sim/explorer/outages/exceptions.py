@@ -31,6 +31,12 @@ def catalog_change(case, needs):
     return case.part == CONFIG and bool(needs.redefined) and (is_new or not is_indexing)
 
 
+def merge_without_catalog(case, needs):
+    """`$merge` reloads the shard key of its target, and so needs one config server."""
+    is_merge = any("$merge" in stage for s in case.steps for stage in s.command.get("pipeline", ()))
+    return is_merge and (case.part, case.outage) == (CONFIG, "stopped")
+
+
 def drop_or_rename(case, needs):
     """Dropping a database, or dropping or renaming a sharded collection, involves every shard."""
     is_sharded = any(map(needs.is_sharded, needs.redefined))
@@ -62,6 +68,7 @@ ROWS = (
     change_stream,
     statistics_of_database,
     catalog_change,
+    merge_without_catalog,
     drop_or_rename,
     unfinished_drop,
     unfinished_move,

@@ -78,6 +78,8 @@ class Needs:
                 self._add_write(step.db, name, query, row.get("u", row.get("update")))
         elif step.declaration.read_concern:
             self._add_pipeline(name, [{"$match": command.get("filter", command.get("query", {}))}])
+            if step.name == "mapReduce":  # its scripts may call stored functions
+                self._add_pipeline("system.js", [])
         elif step.name != "getMore":
             self._add_definitions(step)
 
