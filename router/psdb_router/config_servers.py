@@ -105,8 +105,16 @@ class ConfigServers:
         """Return whether the router has reached no primary for `PATIENCE_SECONDS`."""
         return self._outage_seconds() >= PATIENCE_SECONDS
 
+    async def settle(self) -> None:
+        """If the primary has just become unknown, wait until it is found or counts as lost."""
+        while 0 < self._outage_seconds() < PATIENCE_SECONDS:  # noqa: ASYNC110 -- it has no event
+            await asyncio.sleep(_SECONDARY_PAUSE_SECONDS)
+
     def reaches_only_secondaries(self) -> bool:
-        return self.has_lost_primary() and len(self.channel.failures()) < len(self.channel.pools())
+        return self.has_lost_primary() and not self.reaches_none()
+
+    def reaches_none(self) -> bool:
+        return self.has_lost_primary() and len(self.channel.failures()) >= len(self.channel.pools())
 
     def _outage_seconds(self) -> float:
         return self.channel.outage_seconds() if isinstance(self.channel, ReplicaSetShard) else 0.0

@@ -126,7 +126,8 @@ FAULTS: tuple[Fault, ...] = (
         "a chunk with a prepared write is migrated",
         "sim.sharding.test_interleavings:test_a_migration_does_not_copy_a_partial_transaction",
         SECTIONS,
-        "                await prepared.settled(ns)\n",
+        "for pending in prepared:",
+        "for pending in ():",
     ),
     _by_seeds(
         "a commit timestamp may precede a prepare timestamp",

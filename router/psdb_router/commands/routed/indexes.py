@@ -82,6 +82,7 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     command |= {name: request.body[name] for name in _PASSED_ON if name in request.body}
     key = chunk_map.row["key"]
     # Many programs create their indexes at every start, which must work without a coordinator.
+    await router.routing.config.settle()
     if not (router.routing.config.has_lost_primary() and await _exist(router, chunk_map, specs)):
         try:
             await check_write_block(request)
