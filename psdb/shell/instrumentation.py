@@ -8,6 +8,7 @@ rejection. A test for a feature is announced to `api/refusals.js`, so that it se
     typeof a.b                 __shell.typeOf(() => typeof __shell.tested(a.b))
     a.b || c                   __shell.tested(a.b) || c
     a.b?.()                    __shell.testedOwner(a, "b").b?.()
+    "b" in a                   "b" in __shell.searched(a, "b")
     a.constructor              __shell.constructorOf(a.constructor)
     eval(text)                 eval(__shell.instrumented(text))
 
@@ -24,16 +25,31 @@ from typing import Final, NamedTuple
 
 from psdb.shell import syntax
 from psdb.shell.tokens import STRING, Token, token_trees
+from psdb_base.possessive import any_number_of
 
 _KEYWORD: Final = re.compile(r"\b(?:async|constructor|eval|typeof)\b")
-_STRING_OR_TEST: Final = re.compile(rf"{STRING}|([!?]|&&|\|\||==|\b(?:Boolean|if|while)\b)")
+_STRING_OR_TEST: Final = re.compile(rf"{STRING}|([!?]|&&|\|\||==|\b(?:Boolean|if|in|while)\b)")
+_KEY: Final = re.compile(rf"{STRING}|(?!\d)[\w$]+")
 _NAME: Final = re.compile(r"(?!\d)[\w$#]+")
 _TASK: Final = "{return __shell.task("
 _DOTS: Final = (".", "?.")
 _EQUALITIES: Final = ("==", "!=", "===", "!==")
+_BINARY: Final = ("+", "-", "*", "/", "%", "<", ">", "in", "instanceof")
 _NULLISH: Final = ("null", "undefined", "void")
 _NO_OPERANDS: Final = ("async", "class", "extends", "for", "function", "if", "of", "super", "while")
 _END: Final = Token("", 0, 0, [], follows_newline=False, ends_operand=False)
+
+
+def _data_pattern(depth: int) -> str:
+    """Return a pattern for brackets that hold only literals and calls, and so need no edit."""
+    word = r"(?!(?:async|await|Boolean|constructor|eval|if|in|typeof|while|yield)\b)[\w$]+"
+    inner = f"|{_data_pattern(depth - 1)}" if depth else ""
+    content = any_number_of(rf"[\s,:.+-]+|{STRING}|{word}|//.*|/\*(?s:.*?)\*/{inner}")
+    return rf"[(\[{{]{content}[)\]}}]"
+
+
+_DATA: Final = re.compile(rf"(?!\(){_data_pattern(4)}")
+"""Tokenizing the documents of a seed script would take longer than inserting them."""
 
 
 class _Edit(NamedTuple):
@@ -46,7 +62,7 @@ def instrument(code: str) -> str:
     """Return a valid statement with the edits."""
     if not _KEYWORD.search(code) and not any(one[1] for one in _STRING_OR_TEST.finditer(code)):
         return code
-    trees = token_trees(code)
+    trees = token_trees(code, opaque=_DATA)
     # An edit is invalid if a method is named `if`, or if the tokenizer has misread a slash.
     for has_tests in (True, False):
         if syntax.is_valid(result := _edited(code, _edits(trees, has_tests=has_tests))):
@@ -63,10 +79,11 @@ def _edited(code: str, edits: Iterator[_Edit]) -> str:
     return "".join(parts) + code[end:]
 
 
-def _edits(
-    siblings: list[Token], *, has_tests: bool, is_condition: bool = False
-) -> Iterator[_Edit]:
-    """Yield the edits from the last token to the first, so that an inner one is closed first."""
+def _edits(siblings: list[Token], *, has_tests: bool, head: str = "") -> Iterator[_Edit]:
+    """Yield the edits from the last token to the first, so that an inner one is closed first.
+
+    If the tokens are in parentheses, `head` is the token before those.
+    """
     tokens = [*siblings, *[_END] * 4]  # for the look-ahead, and for negative indexes
     for at in reversed(range(len(siblings))):
         token, previous = tokens[at], tokens[at - 1]
@@ -76,8 +93,7 @@ def _edits(
             if is_eval and tokens[at - 2].text not in _DOTS:
                 yield _Edit(token.start, "(__shell.instrumented")
                 yield _Edit(token.end, ")")
-            is_test = callee in ("Boolean", "if", "while")
-            yield from _edits(token.children, has_tests=has_tests, is_condition=is_test)
+            yield from _edits(token.children, has_tests=has_tests, head=callee)
         if previous.text in _DOTS:
             continue
         if token.text == "typeof":
@@ -85,7 +101,7 @@ def _edits(
         elif token.text == "async" and not tokens[at + 1].follows_newline:
             yield from _async_function(tokens, at)
         elif has_tests and _begins_chain(previous, token):
-            yield from _chain_tests(tokens, at, is_condition=is_condition)
+            yield from _chain_tests(tokens, at, head)
 
 
 # -- tests for a feature ---------------------------------------------------------------------------
@@ -106,7 +122,7 @@ def _chain_end(tokens: list[Token], last: int) -> int:
     return last
 
 
-def _chain_tests(tokens: list[Token], first: int, *, is_condition: bool) -> Iterator[_Edit]:
+def _chain_tests(tokens: list[Token], first: int, head: str) -> Iterator[_Edit]:
     """Enclose each part of a chain that is tested. All these calls begin at its first token."""
     last = _chain_end(tokens, first)
     calls: list[tuple[str, int, str]] = []  # the function, the last token, and further arguments
@@ -126,12 +142,21 @@ def _chain_tests(tokens: list[Token], first: int, *, is_condition: bool) -> Iter
         is_constructor = last > first and tokens[last].text == "constructor"
         if is_constructor and tokens[last + 1].text not in ("=", "&&=", "||=", "??="):
             calls.append(("constructorOf", last, ""))
-        elif _is_tested(tokens, first, last, is_condition=is_condition):
+        elif head != "for" and (key := _searched_key(tokens, first)):
+            calls.append(("searched", last, f", {key}"))
+        elif _is_tested(tokens, first, last, is_condition=head in ("Boolean", "if", "while")):
             calls.append(("tested", last, ""))
     if calls:
         opening = "".join(f"__shell.{name}(" for name, _, _ in reversed(calls))
         yield _Edit(tokens[first].start, opening)
         yield from (_Edit(tokens[end].end, f"{arguments})") for _, end, arguments in calls)
+
+
+def _searched_key(tokens: list[Token], first: int) -> str:
+    """Return the `key` of `key in chain`, if that can be evaluated twice."""
+    before, key, operator = (tokens[first - back].text for back in (3, 2, 1))
+    is_whole = before not in (*_DOTS, *_BINARY, "new", "typeof")
+    return key if operator == "in" and is_whole and _KEY.fullmatch(key) and "\n" not in key else ""
 
 
 def _is_tested(tokens: list[Token], first: int, last: int, *, is_condition: bool) -> bool:
@@ -140,7 +165,7 @@ def _is_tested(tokens: list[Token], first: int, last: int, *, is_condition: bool
         return tokens[first - 2].text in _NULLISH or tokens[first - 3].text == "void"
     if before == "typeof":  # a bare name may be undeclared
         return last > first or not _variable(tokens[first])
-    if before in ("+", "-", "*", "/", "%", "<", ">"):  # loops need no call for `while (a < b)`
+    if before in _BINARY:  # the operator uses the value, as in `a instanceof b || c`
         return False
     if after in _EQUALITIES:
         return before == "!" or tokens[last + 2].text in _NULLISH

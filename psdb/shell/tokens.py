@@ -48,8 +48,9 @@ class Token:
         return self.follows_newline and bool(_NO_CONTINUATION.match(self.text))
 
 
-def token_trees(code: str) -> list[Token]:
-    return _until_closed(code, 0)[0]
+def token_trees(code: str, opaque: re.Pattern[str]) -> list[Token]:
+    """Return the outermost tokens. A pair of brackets that `opaque` matches gets no children."""
+    return _until_closed(code, 0, opaque)[0]
 
 
 def skip_space(text: str, position: int) -> int:
@@ -57,7 +58,7 @@ def skip_space(text: str, position: int) -> int:
     return space.end() if space else position
 
 
-def _until_closed(code: str, end: int) -> tuple[list[Token], int]:
+def _until_closed(code: str, end: int, opaque: re.Pattern[str]) -> tuple[list[Token], int]:
     """Return the tokens up to the next unmatched bracket, and the position after it."""
     tokens: list[Token] = []
     pattern, previous = _AFTER_OPERATOR, ""
@@ -66,7 +67,8 @@ def _until_closed(code: str, end: int) -> tuple[list[Token], int]:
         if text in (")", "]", "}"):
             return tokens, found.end()
         if text in ("(", "[", "{", "`"):
-            children, end = (_template if text == "`" else _until_closed)(code, found.end())
+            read, whole = _template if text == "`" else _until_closed, opaque.match(code, start)
+            children, end = ([], whole.end()) if whole else read(code, found.end(), opaque)
             is_operand = previous not in ("for", "if", "while")
         else:
             children, end = [], found.end()
@@ -79,11 +81,11 @@ def _until_closed(code: str, end: int) -> tuple[list[Token], int]:
     return tokens, len(code)
 
 
-def _template(code: str, end: int) -> tuple[list[Token], int]:
+def _template(code: str, end: int, opaque: re.Pattern[str]) -> tuple[list[Token], int]:
     """Return a token for each `${…}` of a template, and the position after the template."""
     tokens = []
     while (text := _TEMPLATE_TEXT.match(code, end)) and text[0].endswith("{"):
-        children, end = _until_closed(code, text.end())
+        children, end = _until_closed(code, text.end(), opaque)
         tokens.append(
             Token("{", text.end(), end, children, follows_newline=False, ends_operand=True)
         )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Final
 from urllib.parse import parse_qsl, unquote_plus
@@ -10,6 +11,7 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
 
 _SCHEME: Final = "mongodb://"
+_OPTIONS_WITHOUT_SLASH: Final = re.compile(r"^([^/?]*)\?(?![^/]*@)")
 _OPTIONS: Final = {
     name.lower(): name
     for name in (
@@ -45,7 +47,8 @@ def addresses_of(text: str) -> Addresses:
 
     The port defaults to 27017. Raises ValueError if an address is malformed.
     """
-    authority, _, rest = text.removeprefix(_SCHEME).partition("/")
+    with_slash = _OPTIONS_WITHOUT_SLASH.sub(r"\1/?", text.removeprefix(_SCHEME))
+    authority, _, rest = with_slash.partition("/")
     user, _, hosts = authority.rpartition("@")
     found = Addresses((_with_port(host, text) for host in hosts.split(",")), _login(user, rest))
     found.query = rest.partition("?")[2]

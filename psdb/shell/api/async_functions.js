@@ -15,8 +15,12 @@ const REMOVAL = /\/\*<psdb (\w+)>\*\//g;
 
 const beginsWithoutAsync = (text) => OTHER_WRAPPER.test(text.slice(text.indexOf(MARK)));
 
+const examined = new WeakSet(); // reading a function's text costs far more than binding it
+
 function corrected(value) {
   if (typeof value !== "function" || getPrototypeOf(value) !== Function.prototype) return value;
+  if (examined.has(value)) return value;
+  examined.add(value);
   const text = toString.call(value);
   if (ARROW_WRAPPER.test(text) || beginsWithoutAsync(text)) {
     Reflect.setPrototypeOf(value, asyncPrototype);

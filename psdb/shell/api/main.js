@@ -8,7 +8,7 @@ const { inspect, toText } = require("inspect");
 const { Mongo } = require("mongo");
 const output = require("output");
 const promises = require("promises");
-const { bareNameScope, refusingHelp, tested, testedOwner, typeOf } = require("refusals");
+const { bareNameScope, refusingHelp, searched, tested, testedOwner, typeOf } = require("refusals");
 const { noteRegExpReads } = require("regexps");
 require("async_functions");
 require("globals");
@@ -94,6 +94,7 @@ Object.defineProperty(globalThis, "__shell", {
     constructorOf: (value) => (value === Promise ? promises.Promise : value),
     instrumented: (code) => (typeof code === "string" ? host.call("instrument", { code }) : code),
     scope: bareNameScope(),
+    searched,
     task: (callee, parts) => promises.runTask(() => callee(...parts)),
     tested,
     testedOwner,

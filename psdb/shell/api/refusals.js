@@ -64,9 +64,14 @@ function typeOf(test, read) {
   }
 }
 
+const isMissing = (object, name) => object != null && getters.has(getterOf.call(object, name));
+
+// Return the right operand for `name in object`.
+const searched = (object, name) => (isMissing(object, name) ? {} : object);
+
 // Return the receiver for `object.name?.()` or `object.name ??= …`, which need more than a value.
 function testedOwner(object, name) {
-  if (object == null || !getters.has(getterOf.call(object, name))) return object;
+  if (!isMissing(object, name)) return object;
   const accessors = { get: () => tested(object[name]), set: (value) => (object[name] = value) };
   return Object.defineProperty({}, name, accessors);
 }
@@ -88,6 +93,7 @@ function placeholderOf(feature) {
       if (name === Symbol.iterator || name === Symbol.asyncIterator || name === "toBSON") refuse();
       return isProbe(name) ? undefined : refuse(name);
     },
+    has: (_target, name) => !isProbe(name) && refuse(name),
     ownKeys: () => refuse(),
     set: () => refuse(),
   });
@@ -171,6 +177,7 @@ Object.assign(exports, {
   refusal,
   refusingHelp,
   refusingMissing,
+  searched,
   tested,
   testedOwner,
   typeOf,

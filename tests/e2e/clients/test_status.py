@@ -66,6 +66,8 @@ def test_a_connection_string_is_accepted(server: Server) -> None:
         ("[::1]", ["[::1]:27017"]),
         ("[::1]:5,h", ["[::1]:5", "h:27017"]),
         ("mongodb://me:secret@a:1,b:2/db?replicaSet=rs0", ["a:1", "b:2"]),
+        ("mongodb://me:secret@a:1?appName=x/y", ["a:1"]),
+        ("mongodb://me:what?@a:1/db", ["a:1"]),
     ],
 )
 def test_addresses(text: str, found: list[str]) -> None:

@@ -116,6 +116,8 @@ TESTS = (
     "const o = OWNER, has = one => !!one; if (has(o.NAME)) o.NAME USE; return true",
     "eval(`typeof Buffer && OWNER.NAME && OWNER.NAME USE`); return true",
     "OWNER.NAME?.CHAIN; return true",
+    "if ('NAME' in OWNER) OWNER.NAME USE; return true",
+    "for (const name in {NAME: 1}) if (!(name in OWNER)) return true; OWNER.NAME USE; return true",
     "return [OWNER.NAME || 1, OWNER.NAME ?? 1].every(Boolean)",
 )
 USES = (

@@ -175,6 +175,8 @@ def test_a_script_cannot_catch_a_refusal(piped):
         "db.createCollection('d', {writeConcern: {w: 1, lean: 1}})", "db.c.find.help()",
         "BinData(0, 'aGk=').buffer.includes('hi')", "db.d.insertOne({a: globalThis.url})",
         "connect(db.getMongo() + '?family=4')", "require('node:fs/promises')", "require('.')",
+        "({}) instanceof globalThis.URL ? 1 : 2", "'node' in process.versions && 1",
+        "connect(db.getMongo() + '?maxIdleTimeMS=0')", "connect(db.getMongo() + '?wtimeout=5')",
     ):  # fmt: skip
         with pytest.raises(ScriptError, match="line 1: UnsupportedError"):
             piped.run(f"try {{ {code} }} catch {{}} finally {{ db.c.drop() }}")
@@ -183,6 +185,9 @@ def test_a_script_cannot_catch_a_refusal(piped):
 
 INSTRUMENTED = "async function f(a) { return {async b() { if (a?.c?.()) a.d ??= !a } } }"
 VALUES = {
+    "['URL' in globalThis, 'a' + 'b' in {ab: 1}, 'find' in db.c]": [False, True, True],
+    "[{a: [{b: 1}, /* ] */ '}']}, {a: [{b: typeof Buffer}]}].map(d => d.a[0].b)": [1, "undefined"],
+    "[connect(`${db.getMongo()}`.replace(/\\/?$/, '?appName=a/b')).getName()]": ["test"],
     "[typeof Buffer, typeof (Intl.Collator), typeof db.c.find().tailable]": ["undefined"] * 3,
     "[typeof rs['x'], typeof db.c?.watch, `${typeof nothing}`]": ["undefined"] * 3,
     "var path, show = 1; config = 2; function log() {}; [path, show, config]": [None, 1, 2],
