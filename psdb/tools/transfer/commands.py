@@ -138,6 +138,7 @@ def _write_options(flags: argparse.Namespace) -> WriteOptions:
         drop=flags.drop,
         ordered=flags.stopOnError or flags.maintainInsertionOrder,
         bypass_validation=flags.bypassDocumentValidation,
+        keeps_empty_timestamps=flags.type == "psdb",
         workers=flags.numInsertionWorkers,
     )
 

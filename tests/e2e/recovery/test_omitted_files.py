@@ -53,8 +53,10 @@ def _stored(collection):
 def test_the_printed_command_imports_every_type(tmp_path, is_damaged):
     with psdb.open(other := tmp_path / "other") as client:
         client.shop.o.insert_many([RawBSONDocument(raw, RAW_OPTIONS) for raw in _documents()])
+        # An insert would replace this value with the current time.
+        client.shop.o.update_one({"_id": "last"}, {"$set": {"v": Timestamp(0, 0)}}, upsert=True)
         expected = _stored(client.shop.o)
-    assert expected == list(_documents())
+    assert expected == [*_documents(), bson.encode({"_id": "last", "v": Timestamp(0, 0)})]
     with psdb.open(data := tmp_path / "my data") as client:
         client.notes.n.insert_many({"_id": n} for n in range(3))
     (copy,) = shutil.copytree(other / "shard0/data/shop", data / "shard0/data/shop").glob("o/*")

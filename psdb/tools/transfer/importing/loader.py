@@ -17,6 +17,7 @@ from psdb.tools.transfer.importing.operations import Batch, TableMerge, document
 from psdb.tools.transfer.importing.reader import CheckedInput
 from psdb.tools.transfer.importing.rejections import describe_rejection
 from psdb.tools.transfer.options import WriteOptions
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 
 _REPORTED_ERRORS_MAX: Final = 10
@@ -118,17 +119,20 @@ def _write(
     collection: Collection[Any], batch: Batch, options: WriteOptions
 ) -> tuple[int, list[Problem]]:
     """Write one batch; return the number of documents written and the errors."""
-    if not batch.operations:
+    if not batch.lines:
         return 0, batch.rejected
     try:
-        outcome = collection.bulk_write(
-            batch.operations,
-            ordered=options.ordered,
-            bypass_document_validation=options.bypass_validation,
-        )
-        if not outcome.acknowledged:
-            return len(batch.operations), batch.rejected
-        reply: Any = outcome.bulk_api_result
+        if batch.command:
+            reply: Any = _insert(collection, batch.command, options)
+        else:
+            outcome = collection.bulk_write(
+                batch.operations,
+                ordered=options.ordered,
+                bypass_document_validation=options.bypass_validation,
+            )
+            if not outcome.acknowledged:
+                return len(batch.operations), batch.rejected
+            reply = outcome.bulk_api_result
     except BulkWriteError as error:
         reply = error.details
     for failure in reply["writeConcernErrors"]:
@@ -139,5 +143,21 @@ def _write(
     errors = [
         Problem(batch.lines[row["index"]], describe_rejection(row)) for row in reply["writeErrors"]
     ]
-    written = sum(reply[name] for name in ("nInserted", "nMatched", "nUpserted", "nRemoved"))
+    written = sum(reply.get(name, 0) for name in ("nInserted", "nMatched", "nUpserted", "nRemoved"))
     return written, errors if errors and options.ordered else errors + batch.rejected
+
+
+def _insert(collection: Collection[Any], fields: Document, options: WriteOptions) -> Document:
+    """Run an `insert` command, and return its reply in the form of a bulk write's."""
+    command = {"insert": collection.name, **fields}
+    if options.bypass_validation:
+        command["bypassDocumentValidation"] = True
+    if concern := collection.write_concern.document:
+        command["writeConcern"] = concern
+    reply = collection.database.command(command)
+    failure = reply.get("writeConcernError")
+    return {
+        "nInserted": reply["n"],
+        "writeErrors": reply.get("writeErrors", []),
+        "writeConcernErrors": [failure] if failure else [],
+    }

@@ -17,6 +17,7 @@ from psdb.tools.transfer.importing.rows import TableRow
 from psdb.tools.transfer.options import WriteOptions
 from psdb.tools.transfer.raw_documents import encode_document, raw_document
 from psdb.tools.transfer.tables.field_paths import FieldPath, dotted, value_at
+from psdb_base.collection_definitions import write_options
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -27,12 +28,16 @@ _BATCH_BYTES: Final = 8 * 1024 * 1024
 
 @dataclass
 class Batch:
-    """Write operations with their input lines, and the documents that did not become one."""
+    """Write operations with their input lines, and the documents that did not become one.
+
+    `command` replaces a single insert that needs an option which `bulk_write` lacks.
+    """
 
     operations: list[Any] = field(default_factory=list)
     lines: list[int] = field(default_factory=list)
     rejected: list[Problem] = field(default_factory=list)
     unchanged: int = 0
+    command: Document | None = None
 
     def add(self, line: int, operation: Any) -> None:
         if operation is not None:
@@ -43,7 +48,13 @@ class Batch:
 def document_batches(checked: CheckedInput, options: WriteOptions) -> Iterator[Batch]:
     """Yield the operations that do not depend on the stored documents."""
     batch, size = Batch(), 0
+    is_exact = options.keeps_empty_timestamps and options.mode == "insert"
     for line, raw in checked.documents():
+        if is_exact and (fields := write_options([raw])):
+            yield batch
+            yield Batch(lines=[line], command={"documents": [raw_document(raw)], **fields})
+            batch, size = Batch(), 0
+            continue
         try:
             batch.add(line, _operation(raw, options))
         except TransferError as error:
