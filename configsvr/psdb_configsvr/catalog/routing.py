@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 from typing import Final
 
 from bson.binary import Binary
@@ -27,10 +28,12 @@ def pending_drop(store: CatalogStore, ns: str) -> bool:
     return row is not None and row["op"] == "drop"
 
 
-async def wait_for_drop(store: CatalogStore, ns: str) -> None:
+async def wait_for_drop(
+    store: CatalogStore, ns: str, is_harmless: Callable[[], bool] = lambda: False
+) -> None:
     """Wait for a pending drop. Raises ConflictingOperationInProgress (117) after five seconds."""
     for _ in range(_DROP_POLLS):
-        if not pending_drop(store, ns):
+        if not pending_drop(store, ns) or is_harmless():
             return
         await asyncio.sleep(_DROP_POLL_SECONDS)
     raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being dropped on all shards")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_configsvr.catalog import chunks
@@ -13,6 +15,7 @@ from psdb_configsvr.catalog.routing import (
     replacement,
     wait_for_drop,
 )
+from psdb_configsvr.ddl.drop_collection import has_dropped_part
 from psdb_configsvr.foreign.leases import LEASE_SECONDS, WAIT_SECONDS
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.shards import barriers
@@ -48,7 +51,7 @@ async def get_ownership(request: Request[ConfigMember]) -> Reply:
     """Return a shard's owned ranges, the database's metadata, and the outcome of change `id`."""
     cluster, args = request.node.cluster, request.args
     ns = args["ns"]
-    await wait_for_drop(cluster.store, ns)
+    await wait_for_drop(cluster.store, ns, partial(has_dropped_part, cluster, ns, args["shard"]))
     row = cluster.store.find("collections", ns)
     outcome = cluster.store.find(OUTCOMES, args["id"]) if "id" in args else None
     return {

@@ -7,6 +7,8 @@ it drops its part. The name cannot be sharded again until every shard has done s
 
 from __future__ import annotations
 
+import asyncio
+
 from psdb_base.errors import MongoError
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
@@ -15,6 +17,19 @@ from psdb_configsvr.shards.barriers import prepare_drop
 from psdb_configsvr.shards.participants import command_on
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
 from psdb_shardsvr.sharding import critical_sections
+
+
+class _CollectionDrop(Coordinator[ClusterContext]):
+    emptied: frozenset[str] = frozenset()
+    """The shards that this primary knows to have dropped their parts."""
+
+
+def has_dropped_part(cluster: ClusterContext, ns: str, shard: str) -> bool:
+    """Return whether an unfinished drop has ended on a shard, which may then reuse the name."""
+    return any(
+        isinstance(change, _CollectionDrop) and change.ns == ns and shard in change.emptied
+        for change in cluster.coordinators.running
+    )
 
 
 async def _remove_from_catalog(change: Coordinator[ClusterContext]) -> bool:
@@ -43,23 +58,22 @@ async def _remove_from_catalog(change: Coordinator[ClusterContext]) -> bool:
     return True
 
 
-async def _drop_parts(change: Coordinator[ClusterContext]) -> None:
-    """Drop the collection on every shard, continuing past shards that are unreachable."""
+async def _drop_parts(change: _CollectionDrop) -> None:
+    """Drop the collection on all shards at once, so that one which is down delays no other."""
     cluster, ns = change.context, change.ns
-    failed: MongoError | None = None
-    blocked = change.document.get("blocked", ())
-    # Writes are waiting on those, and should not also wait for another shard that is down.
-    for shard in sorted(cluster.store.shards(), key=lambda row: row["_id"] not in blocked):
+
+    async def drop_part(shard: str) -> None:
+        command = {"_shardsvrDropPart": 1, "ns": ns, "uuid": change.document["uuid"]}
         try:
-            await command_on(
-                cluster,
-                shard["_id"],
-                {"_shardsvrDropPart": 1, "ns": ns, "uuid": change.document["uuid"]},
-            )
+            await command_on(cluster, shard, command)
         except MongoError as error:
-            failed = MongoError(error.code, f"on {shard['_id']}: {error}")
-    if failed is not None:
-        raise failed
+            raise MongoError(error.code, f"on {shard}: {error}") from None
+        change.emptied |= {shard}
+
+    shards = [row["_id"] for row in cluster.store.shards() if row["_id"] not in change.emptied]
+    for outcome in await asyncio.gather(*map(drop_part, shards), return_exceptions=True):
+        if outcome is not None:
+            raise outcome
     change.end_phase()
     await cluster.store.settled()
     await cluster.store.note("dropCollection", ns, {})
@@ -76,4 +90,5 @@ DROP = Kind(
     late="is dropped, but not on all shards yet",
     barrier=critical_sections.DROP,
     destroys=True,
+    make=_CollectionDrop,
 )

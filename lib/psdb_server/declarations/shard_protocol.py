@@ -117,11 +117,6 @@ COMMANDS: Final = (
         (Field("toHosts", "array", required=True),),
     ),
     _step(
-        "_shardsvrLastEvent",
-        "Internal: return the resume token of this shard's last change event.",
-        writes=False,
-    ),
-    _step(
         "_shardsvrHoldWrites",
         "Internal: enter a critical section that admits reads.",
         (
@@ -129,6 +124,11 @@ COMMANDS: Final = (
             Field("ns", "string", required=True),
             Field("barrier", "string", required=True),
         ),
+    ),
+    _step(
+        "_shardsvrLastEvent",
+        "Internal: return the resume token of this shard's last change event.",
+        writes=False,
     ),
     _step(
         "_shardsvrMakePart",

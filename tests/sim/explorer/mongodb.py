@@ -42,11 +42,9 @@ class MongoCluster:
     async def connect(self, host, port, factory):
         return (await asyncio.get_running_loop().create_connection(factory, host, port))[1]
 
-    def failure_of(self, steps, context="plain", seconds=600):
+    def failure_of(self, steps, context="plain", seconds=None):
         async def run():
-            client = SimClient(
-                self, ("127.0.0.1", self._port), os.urandom(8), timeout_seconds=seconds
-            )
+            client = SimClient(self, ("127.0.0.1", self._port), os.urandom(8), timeout_seconds=600)
             driver = Driver(client, CONTEXTS[context])
             try:
                 for step in (placement(ping=1), *steps):
@@ -56,7 +54,7 @@ class MongoCluster:
             finally:
                 await client.close()
 
-        return asyncio.run(run())
+        return asyncio.run(asyncio.wait_for(run(), seconds))
 
     def load(self, layout):
         for name in (DB, SECOND_DB):

@@ -58,11 +58,9 @@ async def test_an_unfinished_drop_of_a_database_holds_back_only_its_writes(clust
     assert "not on all shards yet" in (await cluster.reply(DB, dropDatabase=1))["errmsg"]
     if restarted:
         await restart(cluster, restarted)
-        for client in (other, cluster.inner):  # the routers notice their lost connections
-            await client.command(DB, {"count": "c"})
-    writes = [
-        started(other, insert="c", documents=numbered([2])),
-        started(client_of(cluster), insert="new", documents=numbered([3])),
+    writes = [  # retryable, because the routers have yet to notice their lost connections
+        asyncio.ensure_future(client.write(DB, {"insert": name, "documents": numbered([key])}))
+        for client, name, key in [(other, "c", 2), (client_of(cluster), "new", 3)]
     ]
     assert not (await asyncio.wait(writes, timeout=45))[0]
     async with asyncio.timeout(1):

@@ -45,12 +45,11 @@ def drop_or_rename(case, needs):
 
 
 def unfinished_drop(case, needs):
-    """An unfinished drop holds back the writes to its database, and all use of a sharded part."""
+    """An unfinished drop holds back the writes to its collection or database."""
+    changed = needs.written | needs.redefined
     if case.stalled == "recreate":
-        return (DB, MAIN) in needs.used
-    is_written = any(db == DB for db, _ in needs.written | needs.redefined)
-    is_sharded = any(map(needs.is_sharded, needs.used))
-    return case.stalled == "recreate-database" and (is_written or is_sharded)
+        return (DB, MAIN) in changed
+    return case.stalled == "recreate-database" and any(db == DB for db, _ in changed)
 
 
 def unfinished_move(case, needs):

@@ -7,11 +7,12 @@ from contextlib import contextmanager
 
 import pytest
 
+from psdb_base.errors import Code
 from sim.explorer.changes import CHANGES
-from sim.explorer.dataset import HIGH, MAIN, OTHER, A, C, insert
+from sim.explorer.dataset import MAIN, OTHER, A, C, insert
 from sim.explorer.deployments import CONFIG
 from sim.explorer.mongodb import mongo_cluster
-from sim.explorer.requests import REQUESTS, command, find_one
+from sim.explorer.requests import REQUESTS, command
 
 pytestmark = [pytest.mark.external, pytest.mark.long, pytest.mark.timeout(900)]
 SECONDS = 10
@@ -26,7 +27,10 @@ def mongo():
 
 
 def stops(mongo, *steps):
-    return mongo.failure_of(steps, seconds=SECONDS) is not None
+    try:
+        return mongo.failure_of(steps, seconds=SECONDS) is not None
+    except TimeoutError:
+        return True
 
 
 def continuing(mongo, *names):
@@ -38,10 +42,14 @@ def test_a_shard_without_data_is_down(mongo, change):
     """`change_stream`, `statistics_of_database`, `drop_or_rename`, and `queued_catalog_change`."""
     mongo.kill_all(C)
     assert continuing(mongo, "find-all", "watch", "dbStats", change, "collMod") == {"find-all"}
-    if change == "dropDatabase":  # `unfinished_drop`
-        assert stops(mongo, insert(OTHER, [1]))
-    if change != "rename":
-        assert stops(mongo, find_one(HIGH))
+
+
+def test_unfinished_drop(mongo):
+    with mongo.failing(C, "_shardsvrDropCollectionParticipant", errorCode=Code.HOST_UNREACHABLE):
+        assert not continuing(mongo, "drop", "insert")
+    mongo.load("none")
+    mongo.kill_all(C)
+    assert not continuing(mongo, "dropDatabase", "insert")
 
 
 def test_the_config_servers_have_no_majority(mongo):
