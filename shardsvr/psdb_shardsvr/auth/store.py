@@ -11,8 +11,10 @@ from psdb_base.documents.values import Document
 from psdb_server.auth.accounts import Account, Name, effective_roles, names_in
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
+from psdb_store.records.states import Committed, State
 
 if TYPE_CHECKING:
+    from psdb_server.dispatch.operations import Operation
     from psdb_store.records.collection import Collection
     from psdb_store.records.record import Record
     from psdb_store.write_unit import WriteUnit
@@ -34,15 +36,31 @@ class AccountStore:
     A cached account is valid as long as the records that it was built from are unchanged.
     """
 
-    def __init__(self, storage: Storage, catalog: LocalCatalog) -> None:
+    def __init__(self, storage: Storage, catalog: LocalCatalog, *, committed: bool = False) -> None:
         self._storage = storage
         self._catalog = catalog
+        self._reads_committed = committed
+
+    def for_read(self, op: Operation) -> AccountStore:
+        """Return the store at an operation's read concern.
+
+        The `operationTime` of a `majority` read is the commit point. Routers compare it with that
+        of a secondary, so the reply must reflect no later change.
+        """
+        return AccountStore(self._storage, self._catalog, committed=op.committed)
 
     # -- reading ---------------------------------------------------------------------------------
 
+    def _state(self, kind: str) -> State | None:
+        engine = self._storage.engine
+        collection = engine.collection("admin", kind)
+        if collection is None or not self._reads_committed:
+            return collection
+        return Committed(collection, engine.versions)
+
     def _record(self, kind: str, key: bytes) -> Record | None:
-        collection = self._storage.engine.collection("admin", kind)
-        return None if collection is None else collection.by_id(key)
+        state = self._state(kind)
+        return None if state is None else state.by_id(key)
 
     def get(self, kind: str, name: Name) -> Document | None:
         """Return the document of a user or role."""
@@ -55,10 +73,9 @@ class AccountStore:
 
     def all(self, kind: str, db: str | None = None) -> list[Document]:
         """Return the users or roles, optionally of one database, sorted by `_id`."""
-        collection = self._storage.engine.collection("admin", kind)
-        if collection is None:
+        if (state := self._state(kind)) is None:
             return []
-        found = [dict(record.document()) for record in collection.scan(None, _MANY)]
+        found = [dict(record.document()) for record in state.scan(None, _MANY)]
         mine = [document for document in found if db is None or document["db"] == db]
         return sorted(mine, key=lambda document: str(document["_id"]))
 

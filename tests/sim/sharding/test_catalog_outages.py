@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from bson.int64 import Int64
 
-from psdb_base.errors import Code
+from psdb_base.errors import Code, MongoError
 from psdb_router.catalog import routing_table
 from psdb_server.dispatch.error_labels import RESUMABLE_CHANGE_STREAM_ERROR
 from sim.client import statement_errors
@@ -124,6 +124,33 @@ def test_a_lagging_secondary_restores_no_access(learns_by):
             assert error.code in (Code.UNAUTHORIZED, NO_MEMBER)
             await asyncio.sleep(20)
         assert (await error_of(cluster.log_in())).code == NO_MEMBER
+
+    scripted(script)()
+
+
+@workload
+@pytest.mark.parametrize("change", [REVOKE, {"dropUser": "app"}], ids=["revoke", "drop"])
+def test_a_removal_that_is_seen_before_its_commit_is_not_undone(change):
+    async def script(cluster):
+        async def has_access():
+            try:
+                return bool(await (await cluster.log_in()).command("shop", FIND))
+            except MongoError:
+                return False
+
+        assert await has_access()
+        primary, slow, lagging = cluster.config_servers()
+        await asyncio.sleep(1)  # until all members have applied the log
+        isolate(cluster, lagging)
+        cluster.loop.pause(slow.owner)
+        changing = asyncio.ensure_future(cluster.admin.command("admin", change))
+        await asyncio.sleep(AT_ONCE)
+        had_access = await has_access()
+        cluster.loop.resume(slow.owner)
+        await changing
+        for node in (primary, slow):
+            node.cut_power()
+        assert had_access or not await has_access()
 
     scripted(script)()
 

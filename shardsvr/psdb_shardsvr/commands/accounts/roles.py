@@ -209,7 +209,7 @@ async def _remove(store: AccountStore, gone: list[Name]) -> None:
 
 async def roles_info(request: Request[Member]) -> Reply:
     """Describe the named roles, or all roles of a database."""
-    args, store = request.args, store_of(request)
+    args, store = request.args, store_of(request).for_read(request.op)
     names = requested_names(request.target, "role", request.db)
     shows = args.get("showPrivileges")
     if shows == "asUserFragment":

@@ -225,7 +225,7 @@ async def change_roles(request: Request[Member]) -> Reply:
 
 async def users_info(request: Request[Member]) -> Reply:
     """Describe the named users, the users of a database, or all users."""
-    args, store, target = request.args, store_of(request), request.target
+    args, store, target = request.args, store_of(request).for_read(request.op), request.target
     details = args.get("showPrivileges") or args.get("showAuthenticationRestrictions")
     names = requested_names(target, "user", request.db)
     if names is None:
