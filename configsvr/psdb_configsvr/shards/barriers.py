@@ -5,7 +5,7 @@ the drop first raises a barrier on each shard that could acknowledge such a writ
 and the owners of chunks. Only then does it write its state document, which makes it irrevocable.
 
 - Until then, it has had no effect. It waits for an owner that is down, as MongoDB does, and is
-  abandoned if its client leaves or the config primary changes.
+  abandoned if its router stops waiting or the config primary changes.
 - From then on, the barriers stay until the data is gone, because a shard waits for the drop before
   it fences (`wait_for_end`). Other shards may be down: they have nothing that a client could write.
 """
@@ -62,12 +62,14 @@ async def prepare_drop(change: Coordinator[ClusterContext], collections: list[Do
     owners = sorted(holders.difference(primary))
     attempt = Binary(store.world.random.uuid(), 4)
     change.document |= {"attempt": attempt, "blocked": [*primary, *owners]}
+    limits = dict.fromkeys(primary, _PRIMARY_SHARD_SECONDS) | dict.fromkeys(owners, inf)
+    tasks = [asyncio.ensure_future(_insist(change, *limit)) for limit in limits.items()]
     try:
-        for shard in primary:
-            await _insist(change, shard, _PRIMARY_SHARD_SECONDS)
-        await asyncio.gather(*(_insist(change, shard, inf) for shard in owners))
+        await asyncio.gather(*tasks)
         await store.ready("chunks", "collections", "tags", COORDINATORS)
-    except BaseException as error:
+    except (MongoError, asyncio.CancelledError) as error:
+        for task in tasks:
+            task.cancel()
         if change.is_abandoned or isinstance(error, MongoError):
             change.service.spawn(unblock(change))
         raise

@@ -66,6 +66,7 @@ class OpenTransactions:
         if not transaction.is_open or transaction.reads_at_time or transaction.touched:
             return False
         transaction.view.close()
+        self._writer.clock.tick()  # so that the commits of `overtaken` usually precede it
         transaction.view = self._state.versions.open_view(self._latest_time())
         transaction.view.on_expired = transaction.end
         return True
@@ -83,6 +84,12 @@ class OpenTransactions:
         An earlier decision is never replaced.
         """
         if prepared.decided == 0:
+            # Their clients may have seen this commit elsewhere, yet their snapshots would miss it.
+            for transaction in list(self._open):
+                if prepared in transaction.overtaken and transaction.view.at < timestamp_to_int(
+                    time
+                ):
+                    transaction.end()
             session = SessionPart(prepared.lsid, prepared.number, COMMITTED, time)
             self._writer.append_decision(session, prepared.writes, by)
         return prepared.index

@@ -19,7 +19,6 @@ from msgspec import Struct
 
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.sharding.shard_versions import RoutingMetadata
-from psdb_server.declarations.model import Kind
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operation
@@ -36,6 +35,7 @@ from psdb_shardsvr.middleware.no_op import DeclaredStack
 from psdb_shardsvr.planning.lookup_plans import has_lookups
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.replication.replicated_writes import CommitWait
+from psdb_shardsvr.sharding.critical_sections import Use
 from psdb_shardsvr.sharding.placement_history import check_snapshot_time
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.state import ShardingState
@@ -280,7 +280,7 @@ class CollectionCommand(FastPathCommand):
             template.ns,
             routed,
             owned,
-            Kind.WRITE if self.writes else Kind.READ,
+            Use.WRITE if self.writes else Use.READ,
             in_past=self.in_transaction,
         )
         self.adopt(collection, template)

@@ -15,7 +15,7 @@ from psdb_server.auth.grants import BYPASS_MAX_TIME
 from psdb_server.auth.resources import Privilege
 from psdb_server.auth.targets import targets_of
 from psdb_server.declarations.model import Kind
-from psdb_server.declarations.table import WRITES, declared, names_where
+from psdb_server.declarations.table import WRITES, names_where
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, Settings, default_concern
@@ -26,7 +26,7 @@ from psdb_shardsvr.maintenance.profiler import Profiler
 from psdb_shardsvr.middleware import write_block
 from psdb_shardsvr.middleware.local_database import LocalDatabase
 from psdb_shardsvr.migration.departure import finish_before_use
-from psdb_shardsvr.sharding.critical_sections import CriticalSections
+from psdb_shardsvr.sharding.critical_sections import CriticalSections, Use
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.prepare_conflicts import decided
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
@@ -138,7 +138,7 @@ class Admissions:
         elif committed and self._storage.engine.versions.committed_time < after:
             await self._storage.engine.committed(self._storage.engine.log_end)
         if request.generic.autocommit is None:  # a transaction waits at its snapshot's time
-            await self._wait_for_prepared(request, timestamp_to_int(after))
+            await decided(self._storage.engine, request, timestamp_to_int(after))
 
     async def _fetch_time(self) -> None:
         """Adopt the primary's cluster time, because the client's has an unknown signature."""
@@ -156,11 +156,8 @@ class Admissions:
     def prepare_conflicts(self, request: Request[Any]) -> Awaitable[None] | None:
         engine = self._storage.engine
         if request.generic.read_concern.get("level") == "linearizable" and engine.state.prepared:
-            return self._wait_for_prepared(request, engine.state.last_at)
+            return decided(engine, request, engine.state.last_at)
         return None
-
-    async def _wait_for_prepared(self, request: Request, at: int) -> None:
-        await decided(self._storage.engine, request, at)
 
     def profiling(self, request: Request) -> None:
         profiler, op = self._profiler, request.op
@@ -180,8 +177,8 @@ class Admissions:
 
     def has_no_critical_section(self, template: RequestTemplate) -> bool:
         sections = self._sections
-        if sections.barriers and sections.barrier_for(template.ns, declared(template.name).kind):
-            return False
+        if sections.barriers and template.name in WRITES:
+            return not (sections.closed or sections.barrier_for(template.ns, Use.WRITE))
         return not sections.closed
 
     def has_version(self, template: RequestTemplate, routed: RoutingMetadata | None) -> bool:

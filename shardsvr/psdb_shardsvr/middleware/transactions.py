@@ -27,7 +27,7 @@ from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication.states import not_primary
 from psdb_shardsvr.transactions import reporting
-from psdb_shardsvr.transactions.prepare_conflicts import decided
+from psdb_shardsvr.transactions.prepare_conflicts import briefly_decided, decided
 from psdb_shardsvr.transactions.sessions import Transactions, session_of
 from psdb_shardsvr.transactions.waiting import check_out_session
 from psdb_store.transactions.transaction import Transaction
@@ -148,10 +148,16 @@ class StatementSteps:
 
     async def _wait_for_prepared(self, request: Request, work: Transaction) -> None:
         """Wait for prepare conflicts. The client may have seen them commit on other shards."""
-        engine = self._storage.engine
-        is_later = await decided(engine, request, work.view.at) > work.view.at
-        if is_later and request.generic.start_transaction and engine.transactions.renew(work):
-            await decided(engine, request, work.view.at)
+        engine, at = self._storage.engine, work.view.at
+        if request.generic.start_transaction and not work.reads_at_time:
+            nearby = await briefly_decided(engine, request, at)
+            undecided = [one for one in nearby if not one.ended.is_set()]
+            if undecided:
+                await decided(engine, request, at)
+            is_later = any(one.decided == 0 or (one.decided or 0) > at for one in nearby)
+            if is_later and engine.transactions.renew(work):
+                work.overtaken = undecided
+        await decided(engine, request, work.view.at)
 
     def _refusal(self, db: str, name: str) -> MongoError | None:
         """Return the error for a write to a collection that transactions may not write."""

@@ -11,7 +11,8 @@ section. A drop is never fenced while it runs, so its barrier stays for as long 
 from __future__ import annotations
 
 import asyncio
-import contextlib
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, Final, cast
 
 from psdb_base.documents.values import Document
@@ -23,7 +24,7 @@ from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.database_donor import drop_moved_collections
 from psdb_shardsvr.migration.section_holder import SectionHolder, holder_of
 from psdb_shardsvr.sharding import documents as names
-from psdb_shardsvr.sharding.critical_sections import DROP
+from psdb_shardsvr.sharding.critical_sections import DROP, Section, Use
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_world.futures import shield
 
@@ -69,23 +70,35 @@ async def _enter(change: SectionHolder) -> bool:
     if (barrier := change.document.get(names.BARRIER)) is None:
         await _wait_for_migration(migrations, ns)
         change.close_section()
+    elif barrier == DROP:
+        await _wait_for_transactions(migrations, ns, change.raise_barrier())
     else:
-        if barrier == DROP:
-            await _wait_for_transactions(migrations, ns)
         change.raise_barrier()
     await change.wait_for_writers(_WRITERS_SECONDS)
     return True
 
 
-async def _wait_for_transactions(migrations: Migrations, name: str) -> None:
+async def _wait_for_transactions(migrations: Migrations, name: str, barrier: Section) -> None:
     """Let the transactions on the tracked collections of a drop finish, as MongoDB does."""
     tracked = [name]
     if "." not in name:
         collections = migrations.storage.engine.collections(name)
         tracked = [c.ns for c in collections if migrations.sharding.sections.is_tracked(c.ns)]
     transactions = migrations.storage.engine.transactions
+    barrier.admitted.add(Use.TRANSACTION)
     with transactions.block_new_use(tracked):
         await transactions.wait_until_unused(tracked)
+    barrier.admitted.remove(Use.TRANSACTION)
+
+
+@contextmanager
+def without_readers(migrations: Migrations, ns: str) -> Iterator[None]:
+    """Abort the transactions that have read a collection since a drop raised its barrier."""
+    transactions = migrations.storage.engine.transactions
+    if migrations.sharding.sections.barrier_for(ns, Use.TRANSACTION) is not None:
+        transactions.abort_users_of(lambda used: used == ns)
+    with transactions.block_new_use([ns]):
+        yield
 
 
 async def _end_others(migrations: Migrations, ns: str) -> None:
@@ -104,7 +117,7 @@ async def _wait_for_migration(migrations: Migrations, ns: str) -> None:
     """Wait briefly for a migration. Raises ConflictingOperationInProgress (117) if it continues."""
     section = migrations.sharding.sections.closed.get(ns)
     if section is not None:
-        with contextlib.suppress(TimeoutError):
+        with suppress(TimeoutError):
             async with asyncio.timeout(_BUSY_SECONDS):
                 await section.opened.wait()
     if migrations.donates(ns):
@@ -156,6 +169,7 @@ async def release_section(migrations: Migrations, identifier: Any, ns: str) -> N
         if holder is not None:
             migrations.coordinators.abandon(holder)  # it may still be waiting to enter
         return
+    epoch = migrations.sharding.sections.epoch_of(ns)
     reply = await _fetch_metadata(migrations.sharding, ns)
     if "." not in ns:
         await drop_moved_collections(migrations, identifier, reply.get("database"))
@@ -171,7 +185,7 @@ async def release_section(migrations: Migrations, identifier: Any, ns: str) -> N
             before, row = migrations.sharding.ownership(ns), reply.get("ownership")
             migrations.sharding.store_ownership(unit, ns, row)
             # Otherwise the first unsharded request would need the config primary.
-            migrations.sharding.store_database_of(unit, ns, reply)
+            migrations.sharding.store_database_of(unit, ns, reply, epoch)
             database = reply.get("database") or {}
             if row is not None and database.get("primary") == migrations.identity.shard_name:
                 migrations.sharding.store_key_change(unit, ns, before, row)

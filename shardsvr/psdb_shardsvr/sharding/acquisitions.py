@@ -35,6 +35,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.critical_sections import Use
 from psdb_shardsvr.sharding.scope import Attempts, Scope
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
@@ -206,7 +207,7 @@ class Acquisitions:
                 database = await self._versions.primary_version(request, ns)
                 expected[ns] = RoutingMetadata(UNSHARDED, database)
             if request.routed is None:  # otherwise a critical section may be waiting for it
-                await self._state.sections.wait(request, ns, Kind.DDL)
+                await self._state.sections.wait(request, ns, Use.DDL)
         self._check(request, expected)
         with self._state.sections.writing(*namespaces):
             yield
@@ -244,14 +245,16 @@ def _of_row(row: Document) -> RoutingMetadata:
     )
 
 
-def _use_of(request: Request, ns: str = "") -> Kind:
+def _use_of(request: Request, ns: str = "") -> Use:
     """Return whether a request reads, writes or redefines one of its collections."""
     command = request.command
     if command.kind is Kind.READ:
-        return Kind.WRITE if ns and ns in _outputs(request) else Kind.READ
-    if command.kind is Kind.CONTROL:  # such as the search of a write without a shard key
-        return Kind.WRITE if command.writes else Kind.READ
-    return command.kind
+        return Use.WRITE if ns and ns in _outputs(request) else Use.READ
+    if command.kind is Kind.DDL:
+        return Use.DDL
+    if not command.writes:
+        return Use.READ
+    return Use.WRITE if request.generic.autocommit is None else Use.TRANSACTION
 
 
 def _outputs(request: Request) -> list[str]:

@@ -14,15 +14,27 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
 
 from psdb_base.errors import Code, MongoError
-from psdb_server.declarations.model import Kind
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
     from psdb_store.transactions.prepared import PreparedTransactions
+
+
+class Use(Enum):
+    """What a request does with one of its collections."""
+
+    READ = auto()
+    WRITE = auto()
+    TRANSACTION = auto()
+    """A write in a transaction."""
+    DDL = auto()
+
 
 DROP: Final = "drop"
 """A barrier that holds back the writes which a drop would destroy.
@@ -32,8 +44,9 @@ the drop may be waiting.
 """
 MOVE: Final = "move"
 """The barrier of `movePrimary`. It admits writes to tracked collections, which do not move."""
-_ADMITTED_IF_TRACKED: Final = {DROP: Kind.DDL, MOVE: Kind.WRITE}
-_TRANSACTION_SECONDS: Final = 5.0
+_ADMITTED_IF_TRACKED: Final = {"": (), DROP: (Use.DDL,), MOVE: (Use.WRITE, Use.TRANSACTION)}
+_TRANSACTION_SECONDS: Final = 0.5
+"""How long a new transaction waits for the drop of its database, as on MongoDB."""
 
 
 class Section:
@@ -41,14 +54,16 @@ class Section:
 
     Attributes:
         barrier: `DROP` or `MOVE` if the section began as a write barrier.
+        admitted: The changes of tracked collections that its barrier admits.
         opened: Set when the section ends.
         busy: The number of steps that the section's holder is running on this shard.
     """
 
-    __slots__ = ("_began", "barrier", "busy", "opened")
+    __slots__ = ("_began", "admitted", "barrier", "busy", "opened")
 
     def __init__(self, barrier: str = "") -> None:
         self.barrier = barrier
+        self.admitted = set[Use](_ADMITTED_IF_TRACKED[barrier])
         self.opened = asyncio.Event()
         self.busy = 0
         self._began = asyncio.get_running_loop().time()
@@ -57,6 +72,10 @@ class Section:
     def seconds(self) -> float:
         """How long the section has lasted."""
         return asyncio.get_running_loop().time() - self._began
+
+
+class Epoch:
+    """A period in which a database has neither moved from this shard nor been dropped."""
 
 
 class CriticalSections:
@@ -78,6 +97,11 @@ class CriticalSections:
         self.barriers: dict[Section, str] = {}
         self.multi_writes: dict[str, int] = {}
         self._idle = asyncio.Event()
+        self._epochs: WeakValueDictionary[str, Epoch] = WeakValueDictionary()
+
+    def epoch_of(self, ns: str) -> Epoch:
+        """Return a value that stays the same until a section of a collection's database ends."""
+        return self._epochs.setdefault(ns.partition(".")[0], Epoch())
 
     def close(self, ns: str, section: Section | None = None) -> Section:
         """Block new requests on a namespace, with a new section or with its write barrier."""
@@ -89,12 +113,11 @@ class CriticalSections:
         self.barriers[section := Section(barrier)] = ns
         return section
 
-    def barrier_for(self, ns: str, use: Kind) -> Section | None:
+    def barrier_for(self, ns: str, use: Use) -> Section | None:
         """Return the write barrier that holds back a use of a collection, if any."""
-        for section, name in () if use is Kind.READ else self.barriers.items():
-            if _is_within(ns, name):
-                if use is not _ADMITTED_IF_TRACKED[section.barrier] or not self.is_tracked(ns):
-                    return section
+        for section, name in () if use is Use.READ else self.barriers.items():
+            if _is_within(ns, name) and not (use in section.admitted and self.is_tracked(ns)):
+                return section
         return None
 
     def open(self, ns: str, section: Section) -> None:
@@ -102,6 +125,7 @@ class CriticalSections:
         if self.closed.get(ns) is section:
             del self.closed[ns]
         self.barriers.pop(section, None)
+        self._epochs.pop(ns, None)
         section.opened.set()
 
     def open_all(self) -> None:
@@ -109,13 +133,14 @@ class CriticalSections:
         for section in (*self.closed.values(), *self.barriers):
             section.opened.set()
         self.closed, self.barriers = {}, {}
+        self._epochs.clear()
 
-    async def wait(self, request: Request, ns: str, use: Kind) -> None:
+    async def wait(self, request: Request, ns: str, use: Use) -> None:
         """Wait until no section of a collection or its database holds back a use of it.
 
         A transaction raises LockTimeout (24) where waiting could deadlock. The holder of a closed
         section may wait for a write that waits for a transaction which has begun here, and a drop
-        waits for the transactions on each shard.
+        may wait for the same transaction on another shard.
         """
         db, generic = ns.partition(".")[0], request.generic
         while True:
@@ -128,7 +153,8 @@ class CriticalSections:
             seconds = request.op.remaining_seconds()
             gives_up = in_transaction and section.barrier == DROP
             if gives_up:
-                seconds = min(seconds or _TRANSACTION_SECONDS, _TRANSACTION_SECONDS)
+                is_new = generic.start_transaction and not self.is_tracked(ns)
+                seconds = _TRANSACTION_SECONDS if is_new else 0
             try:
                 async with asyncio.timeout(seconds):
                     await section.opened.wait()

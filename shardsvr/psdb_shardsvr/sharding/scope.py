@@ -13,7 +13,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import Ranges
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.filters import Filter
-from psdb_server.declarations.model import Kind
+from psdb_shardsvr.sharding.critical_sections import Use
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.placement_history import gained_ranges
 from psdb_shardsvr.sharding.shard_filter import ShardFilter
@@ -59,7 +59,7 @@ class VersionCheck(Protocol):
 
     attempts: Attempts
 
-    def check(self, ns: str, routed: RoutingMetadata, use: Kind) -> None: ...
+    def check(self, ns: str, routed: RoutingMetadata, use: Use) -> None: ...
 
 
 class Scope:
@@ -79,7 +79,7 @@ class Scope:
         ns: str,
         routed: RoutingMetadata | None,
         ownership: Ownership | None,
-        use: Kind,
+        use: Use,
         *,
         in_past: bool = False,
         op: Operation | None = None,

@@ -15,7 +15,7 @@ from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
-from psdb_shardsvr.sharding.critical_sections import CriticalSections
+from psdb_shardsvr.sharding.critical_sections import CriticalSections, Epoch
 from psdb_shardsvr.sharding.documents import Records
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_world.log import Logger
@@ -149,7 +149,7 @@ class ShardingState:
         A pending range deletion inside an owned range belongs to a committed incoming migration,
         and is removed in the same log entry.
         """
-        before = self.records.get(names.COLLECTIONS, ns)
+        before, epoch = self.records.get(names.COLLECTIONS, ns), self.sections.epoch_of(ns)
         reply = await self.fetch_metadata(ns)
         await self.records.ready()
         if ns in self.sections.closed:
@@ -159,13 +159,17 @@ class ShardingState:
         engine = self._storage.engine
         with engine.unit() as unit:
             self.store_ownership(unit, ns, reply.get("ownership"))
-            self.store_database_of(unit, ns, reply)
+            self.store_database_of(unit, ns, reply, epoch)
             unit.commit()
         await engine.committed(engine.log_end)
 
-    def store_database_of(self, unit: WriteUnit, ns: str, metadata: Document) -> None:
-        """Write the database of a collection's metadata, unless a section's holder is about to."""
-        if (db := ns.partition(".")[0]) not in self.sections.closed:
+    def store_database_of(self, unit: WriteUnit, ns: str, metadata: Document, epoch: Epoch) -> None:
+        """Write the database of a collection's metadata, which was requested in an epoch.
+
+        A reply from before a `movePrimary` would make its donor the primary shard again.
+        """
+        db = ns.partition(".")[0]
+        if db not in self.sections.closed and epoch is self.sections.epoch_of(ns):
             self.store_database(unit, db, metadata.get("database"))
 
     async def fetch_metadata(self, ns: str) -> Document:

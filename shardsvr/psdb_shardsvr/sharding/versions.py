@@ -15,12 +15,12 @@ from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import UNSHARDED, RoutingMetadata, ShardVersion
-from psdb_server.declarations.model import Kind
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.critical_sections import Use
 from psdb_shardsvr.sharding.scope import Attempts
 from psdb_world.hybrid_clock import timestamp_to_int
 
@@ -103,7 +103,7 @@ class ShardVersionCheck:
         time = concern.get("atClusterTime") or concern.get("afterClusterTime")
         return time is not None and self._state.has_logged_section(ns, timestamp_to_int(time))
 
-    def check(self, ns: str, routed: RoutingMetadata, use: Kind) -> None:
+    def check(self, ns: str, routed: RoutingMetadata, use: Use) -> None:
         """Raise the error of `mismatch`, if any."""
         if self._state.sections.barriers or not self._holds(ns, routed):
             if (problem := self.mismatch(ns, routed, use)) is not None:
@@ -130,7 +130,7 @@ class ShardVersionCheck:
         )
         return True
 
-    async def admit(self, request: Request, ns: str, routed: RoutingMetadata, use: Kind) -> None:
+    async def admit(self, request: Request, ns: str, routed: RoutingMetadata, use: Use) -> None:
         """Wait until a request may use a collection. Raises the error of `mismatch`."""
         refreshes = 0
         while True:
@@ -171,9 +171,7 @@ class ShardVersionCheck:
             if self.mismatch(ns, routed) is None or not self._may_be_stale(ns, routed):
                 return
 
-    def mismatch(
-        self, ns: str, routed: RoutingMetadata, use: Kind = Kind.READ
-    ) -> MongoError | None:
+    def mismatch(self, ns: str, routed: RoutingMetadata, use: Use = Use.READ) -> MongoError | None:
         """Return the error for a request with stale versions, or None if they match.
 
         A critical section that holds back this use counts as a mismatch, so that the router repeats
@@ -237,7 +235,7 @@ class ShardVersionCheck:
             return None
         if not self._role.is_primary:
             return None  # it forwards the request to its primary
-        await state.sections.wait(request, ns, Kind.WRITE)
+        await state.sections.wait(request, ns, Use.WRITE)
         if state.database(db) is None:
             await state.refresh(ns)
         if (row := state.database(db)) is None:

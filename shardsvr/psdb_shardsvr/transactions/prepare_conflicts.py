@@ -19,7 +19,10 @@ It is not awaited, so a stream of transactions starves no write.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import Final
 
 from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.errors import MongoError, is_interruption
@@ -29,7 +32,7 @@ from psdb_query.filters import Filter, tree
 from psdb_query.filters.filter import conjuncts
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.transactions.read_sets import Selection, read_set
+from psdb_shardsvr.transactions.read_sets import Selection, read_set, used_namespaces
 from psdb_shardsvr.transactions.waiting import wait_for
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
@@ -37,6 +40,9 @@ from psdb_store.records.record import Record
 from psdb_store.transactions.prepared import PreparedTransaction
 from psdb_store.transactions.prepared_versions import PreparedVersions
 from psdb_store.transactions.write_intents import IntentHolder
+
+_DECISION_SECONDS: Final = 1.0
+"""A transaction that has been prepared for longer is probably waiting for a server that is down."""
 
 
 def has_prepared(collection: Collection) -> bool:
@@ -62,9 +68,13 @@ def conflicts(collection: Collection, filter_: Filter, env: Env) -> Iterator[Int
 
 @pausable
 def _conditions(filter_: Filter) -> list[Filter]:
-    """Return the conjuncts that need neither a thread nor an index. The others may be true."""
+    """Return the conjuncts that need no thread, index or chance. The others may be true."""
     parts = (Filter({}, node, filter_.context) for node in paced(conjuncts(filter_.tree), 50))
-    return [each for each in parts if not (each.is_scripted or each.text or each.near)]
+    return [
+        each
+        for each in parts
+        if not (each.is_scripted or each.text or each.near or each.dependencies.is_volatile)
+    ]
 
 
 @pausable
@@ -99,20 +109,32 @@ async def matches_decided(op: Operation, collection: Collection, filter_: Filter
 
 
 @pausable
-async def decided(engine: Engine, request: Request, at: int) -> int:
-    """Wait for the transactions that were prepared by a time, and concern a request's read set.
-
-    Return the latest commit time that is known of any transaction that was prepared by then.
-    """
+async def decided(engine: Engine, request: Request, at: int) -> None:
+    """Wait for the transactions that were prepared by a time, and concern a request's read set."""
     prepared = {one: None for one in engine.state.prepared if one.at <= at}
     if not prepared:
-        return 0
+        return
     written = {ns for one in prepared for ns in one.namespaces}
     for selection in read_set(request, written):
         for holder in _conflicts_of(engine, selection, prepared):
             if holder in prepared:
                 await wait_for(request.op, holder.ended)
-    return max(one.decided or 0 for one in prepared)
+
+
+async def briefly_decided(engine: Engine, request: Request, at: int) -> list[PreparedTransaction]:
+    """Briefly wait for the transactions that write any collection of a request, and return them.
+
+    A transaction's first statement does this. Its later statements are unknown, and by then its
+    snapshot can no longer move past a commit that its client may have seen on another shard.
+    """
+    used = used_namespaces(request)
+    found = [one for one in engine.state.prepared if one.at <= at and one.namespaces & used]
+    for one in found:
+        left = one.known_since + _DECISION_SECONDS - engine.clock.monotonic()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(left):
+                await wait_for(request.op, one.ended)
+    return found
 
 
 @pausable

@@ -66,6 +66,13 @@ def read_set(request: Request[Any], written: Container[str]) -> Iterator[Selecti
                 yield Selection(ns, None, has_documents)
 
 
+def used_namespaces(request: Request[Any]) -> set[str]:
+    """Return the collections that a request names, and the sources of its views."""
+    names = {f"{db}.{name}" for db, name, _ in targets_of(request)}
+    names.add(f"{request.db}.{request.target}")  # an internal command has no targets
+    return {ns for name in names for ns in _with_sources(request, name)}
+
+
 @pausable
 def _of_write(request: Request[Any], written: Container[str]) -> Iterator[Selection]:
     """Outside a transaction, each statement waits itself. So does the claim of a unique key."""

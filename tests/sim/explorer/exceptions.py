@@ -10,6 +10,7 @@ from sim.explorer.cases import HELD
 from sim.explorer.contexts import CONTEXTS
 from sim.explorer.driver import RETRYABLE_CODES
 from sim.explorer.faults import FAULTS
+from sim.explorer.requests import REQUESTS
 from sim.explorer.steps import Transaction
 
 ENDS_QUERIES = {
@@ -93,6 +94,18 @@ def read_during_commit(case, step):
     is_commit = _runs(case, Transaction.name)
     context = CONTEXTS[case.context]
     return is_commit and not (step.writes or context.level or context.transaction)
+
+
+def merge_after_drop(case):
+    """A `$merge` that has read its input writes it even if that database is dropped meanwhile."""
+    stages = [stage for step in REQUESTS[case.request].steps for stage in _stages_of(step)]
+    is_routed = case.sharded != "none" or _runs(case, "shardCollection", "moveCollection")
+    is_concurrent = case.moment in HELD and _runs(case, "dropDatabase")
+    return is_routed and is_concurrent and any("$merge" in stage for stage in stages)
+
+
+def _stages_of(step):
+    return step.command.get("pipeline", ())
 
 
 def _runs(case, *names):

@@ -78,7 +78,8 @@ class Judge:
             if number not in mixed:
                 runs = [run for run in runs if run.results[number] == result]
         wrong = _mismatch(history.contents, [run.contents for run in runs], is_partial)
-        return Finding("wrong data", wrong) if wrong else None
+        is_wrong = wrong and not exceptions.merge_after_drop(case)
+        return Finding("wrong data", wrong) if is_wrong else None
 
     def _is_refusal(self, case, failure):
         """Return whether sharding forbids the request, as a new router confirms."""

@@ -156,3 +156,14 @@ def test_stream_of_removed_shard(own_mongo):
     with pytest.raises(OperationFailure) as caught:
         mongo.db[MAIN].watch(resume_after=token).try_next()
     assert caught.value.code == Code.CHANGE_STREAM_HISTORY_LOST
+
+
+def test_merge_after_drop(mongo):
+    mongo.load(MAIN)
+    delay = mongo.fail_point(A, "hangWhileBuildingDocumentSourceMergeBatch")
+    with ThreadPoolExecutor() as pool, delay as wait:
+        merge = pool.submit(mongo.request, "merge")
+        wait()
+        assert mongo.change("recreate-database", OTHER) is None
+    assert merge.result() is None
+    assert mongo.db[OTHER].count_documents({"_id": {"$in": [*KEYS]}}) == len(KEYS)

@@ -96,6 +96,30 @@ async def test_other_changes_wait_and_take_effect_on_the_new_primary_shard(clust
 
 @pytest.mark.workload
 @scripted
+async def test_a_late_refresh_does_not_make_the_donor_the_primary_shard_again(cluster):
+    await cluster.data(insert="u", documents=numbered([1]))
+    stale, donor = client_of(cluster, second_router=True), cluster.primary(A).member.sharding
+    await stale.command(DB, {"count": "u"})
+    fetch, moved = donor.fetch_metadata, asyncio.Event()
+
+    async def late(ns):
+        del donor.fetch_metadata
+        reply = await fetch(ns)
+        await moved.wait()
+        return reply
+
+    donor.fetch_metadata = late
+    refresh = asyncio.ensure_future(donor.refresh(f"{DB}.other"))
+    assert await is_waiting(refresh)
+    await cluster.admin(movePrimary=DB, to=C)
+    moved.set()
+    await refresh
+    await stale.command(DB, {"insert": "u", "documents": numbered([2])})
+    assert await stored(cluster, "u") == numbered([1, 2])
+
+
+@pytest.mark.workload
+@scripted
 async def test_a_transaction_on_sharded_collections_outlasts_the_move(cluster):
     transaction = Transaction(cluster)
     async with copying(cluster):

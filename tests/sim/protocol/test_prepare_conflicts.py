@@ -12,6 +12,7 @@ import pytest
 from psdb_shardsvr.transactions import prepare_conflicts
 from sim.operations.scripted import DB, A, B, C, scripted
 from sim.protocol.steps import (
+    TRANSIENT,
     Transaction,
     client_of,
     fail_point,
@@ -169,6 +170,12 @@ READS = {  # the result, and whether it depends on the decision
     "a deleted one": ({"find": "u", "filter": {"k": 102}}, [], True),
     "a new version": ({"distinct": "u", "key": "k", "query": {"n": 1}}, [101], True),
     "no version": ({"distinct": "u", "key": "k", "query": {"n": 2}}, [], False),
+    "by chance": ({"find": "u", "filter": {"k": 102, "$sampleRate": 1e-9}}, [], True),
+    "by $rand": (
+        {"find": "u", "filter": {"k": 102, "$expr": {"$eq": [{"$rand": {}}, 0]}}},
+        [],
+        True,
+    ),
     "by a collation": ({"find": "u", "filter": {"s": "B"}, **CASE_BLIND}, [110], True),
     "all": (aggregate("u", {"$sort": {"k": 1}}), [101, 103, 110], True),
     "after a sort": (aggregate("u", {"$sort": {"k": 1}}, {"$match": {"k": 103}}), [103], False),
@@ -256,6 +263,44 @@ async def test_an_unsharded_collection_through_another_router(cluster, kind):
     if kind == "transaction":
         await second.commit()
     assert await stored(cluster, "u") == [{"_id": 1, "n": 7}]
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize(
+    ("delay_ms", "ahead_seconds", "is_aborted"),
+    [(500, 60, False), (3000, 0, False), (3000, 60, True)],
+)
+@scripted
+async def test_a_later_statement_does_not_miss_a_commit(
+    cluster, delay_ms, ahead_seconds, is_aborted
+):
+    """The commit time is later than any that `A` knows, and the first statement has no conflict."""
+    for node in cluster.nodes:
+        node.machine.clock.skew_ms = 120_000  # they differ at first
+    await on_two_shards(cluster)
+    await cluster.admin(enableSharding="third", primaryShard=C)
+    await cluster.inner.command("third", {"create": "c"})
+    other = client_of(cluster, second_router=True)
+    await other.command(DB, {"insert": "u", "documents": [{"_id": 5}]})
+    first = Transaction(cluster)
+    await first.run(insert="c", documents=numbered([110]))
+    await first.run(insert="u", documents=[{"_id": 1}])
+    await first.run("third", insert="c", documents=[{}])
+    clock = cluster.primary(C).member.clock
+    clock.advance(clock.next() + (ahead_seconds << 32) + 1000)
+    delay = {"failCommands": ["_shardsvrDecideTransaction"], "blockTimeMS": delay_ms}
+    delay |= {"blockConnection": True, "failInternalCommands": True}
+    await fail_point(cluster, cluster.primary(A), "failCommand", **delay)
+    commit = asyncio.ensure_future(first.commit())
+    await cluster.until(lambda: cluster.part(B).count)
+    second = Transaction(cluster, client=other)
+    async with asyncio.timeout(1.5):
+        assert (await second.run(find="u", filter={"_id": 5}))["ok"]
+    await commit
+    reply = await second.run(**update({"_id": 1}, {"n": 7}, "u"))
+    assert (reply.get("errorLabels"), reply.get("n")) == (
+        (TRANSIENT, None) if is_aborted else (None, 1)
+    ), reply
 
 
 @pytest.mark.workload

@@ -163,6 +163,45 @@ async def test_a_rename_keeps_a_target_that_was_written_after_its_answer(cluster
     assert await stored(cluster) + await stored(cluster, "t") == numbered([1, 2])
 
 
+@pytest.mark.sweep
+@pytest.mark.parametrize("drop", DROPS)
+@scripted
+async def test_a_drop_lets_open_transactions_finish_and_holds_back_other_writes(cluster, drop):
+    await on_two_shards(cluster, numbered([1, 101]))
+    other, transaction = await stale_client(cluster), Transaction(cluster)
+    await transaction.run(insert="c", documents=numbered([2]))
+    dropping = started(client_of(cluster), **DROPS[drop])
+    assert await is_waiting(dropping)
+    writes = [
+        started(client, insert="c", documents=numbered([key]))
+        for client, key in [(client_of(cluster), 3), (other, 103)]
+    ]
+    assert not (await asyncio.wait(writes, timeout=2))[0]
+    reader = Transaction(cluster)
+    assert (await reader.run(find="c", filter={"k": 101}))["cursor"]["firstBatch"]
+    assert (await transaction.run(insert="c", documents=numbered([4])))["n"] == 1
+    async with asyncio.timeout(1):  # the idle reader does not delay the drop
+        assert (await transaction.commit())["ok"]
+        await asyncio.gather(dropping, *writes)
+    assert (await reader.commit())["errorLabels"] == TRANSIENT
+    assert await stored(cluster) == numbered([3, 103])
+
+
+@pytest.mark.workload
+@scripted
+async def test_a_conversion_that_has_timed_out_keeps_later_writes(cluster):
+    await cluster.data(insert="c", documents=numbered([1]))
+    transaction = Transaction(cluster)
+    await transaction.run(insert="c", documents=numbered([2]))
+    assert (await cluster.reply(DB, convertToCapped="c", size=9999, maxTimeMS=500))["code"] == 50
+    await cluster.data(insert="c", documents=numbered([3]))
+    conversion = started(client_of(cluster), convertToCapped="c", size=9999)
+    assert await is_waiting(conversion)
+    assert (await transaction.commit())["ok"]
+    await conversion
+    assert await stored(cluster) == numbered([1, 2, 3])
+
+
 @pytest.mark.workload
 @scripted
 async def test_a_drop_that_makes_progress_does_not_answer_early(cluster):

@@ -172,7 +172,8 @@ async def drop_part(request: Request[Member]) -> Reply:
     if collection is not None and (uuid is None or bytes(collection.uuid) == bytes(uuid)):
         # Change streams show the drop only once, from the primary shard.
         by = "" if await state.is_primary_shard(db) else "migration"
-        await member.catalog.change(member.engine.drop_collection(collection, by))
+        with participant_block.without_readers(member.migrations, ns):
+            await member.catalog.change(member.engine.drop_collection(collection, by))
         await member.cursors.fail(ns, dropped(collection))
     await participant_block.end_drop(member.migrations, ns)
     return {}

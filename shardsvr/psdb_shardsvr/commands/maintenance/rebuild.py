@@ -143,16 +143,38 @@ async def convert_to_capped(request: Request[Member]) -> Reply:
     ):
         # MongoDB copies into a temporary collection with this name, which may be invalid.
         check_new_collection_name(request.db, f"tmpXXXXX.convertToCapped.{name}")
-    source = await _source(request, name)
-    with source.blocking_writes():
-        made = await _fill_capped(
-            request, source, f"tmp.convertToCapped.{member.world.random.uuid().hex()}", options
-        )
-        await member.catalog.change(
-            member.engine.rename_collection(made, request.db, name, drop_target=True)
-        )
+    names, transactions = [f"{request.db}.{name}"], member.engine.transactions
+    with transactions.block_new_use(names):
+        await request.op.wait(transactions.wait_until_unused(names))  # the copy must have them
+        source = await _source(request, name)
+        with source.blocking_writes():
+            await _replace_with_capped(request, source, options)
     await member.cursors.fail(source.ns, dropped(source))
     return {}
+
+
+async def _replace_with_capped(
+    request: Request[Member], source: Collection, options: Document
+) -> None:
+    engine, change, block = request.node.engine, request.node.catalog.change, source.busy
+
+    def check_unchanged(_target: Collection | None) -> None:
+        """The rename outlives an interrupted command, whose writers have then been released."""
+        if source.busy is not block:
+            raise MongoError(Code.INTERRUPTED, f"{source.ns} may have changed since its copy")
+
+    async def swap() -> None:
+        try:
+            await engine.rename_collection(
+                made, source.db, source.name, drop_target=True, check=check_unchanged
+            )
+        except MongoError:
+            await engine.drop_collection(made)
+            raise
+
+    temporary = f"tmp.convertToCapped.{request.node.world.random.uuid().hex()}"
+    made = await _fill_capped(request, source, temporary, options)
+    await change(swap())
 
 
 async def clone_as_capped(request: Request[Member]) -> Reply:

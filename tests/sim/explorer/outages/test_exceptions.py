@@ -47,6 +47,9 @@ def test_a_shard_without_data_is_down(mongo, change):
 def test_unfinished_drop(mongo):
     with mongo.failing(C, "_shardsvrDropCollectionParticipant", errorCode=Code.HOST_UNREACHABLE):
         assert not continuing(mongo, "drop", "insert")
+
+
+def test_unfinished_drop_of_a_database(mongo):
     mongo.load("none")
     mongo.kill_all(C)
     assert not continuing(mongo, "dropDatabase", "insert")
