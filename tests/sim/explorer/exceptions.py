@@ -96,6 +96,11 @@ def read_during_commit(case, step):
     return is_commit and not (step.writes or context.level or context.transaction)
 
 
+def meets_dropped_collection(case):
+    """A request may create a collection that a change has dropped and is about to load again."""
+    return case.moment in HELD and _runs(case, "drop", "dropDatabase")
+
+
 def merge_after_drop(case):
     """A `$merge` that has read its input writes it even if that database is dropped meanwhile."""
     stages = [stage for step in REQUESTS[case.request].steps for stage in _stages_of(step)]

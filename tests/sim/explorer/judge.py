@@ -86,6 +86,8 @@ class Judge:
         refusals = REQUESTS[case.request].refusals
         if failure.command == "commitTransaction":  # it creates a collection, and spans shards
             refusals = (Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION,)
+            if failure.code in refusals and exceptions.meets_dropped_collection(case):
+                return True
         return failure.code in refusals and any(
             each.results[-1:] == [failure] for each in self._undisturbed(case)
         )

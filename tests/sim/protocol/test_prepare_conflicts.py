@@ -276,7 +276,7 @@ async def test_a_later_statement_does_not_miss_a_commit(
 ):
     """The commit time is later than any that `A` knows, and the first statement has no conflict."""
     for node in cluster.nodes:
-        node.machine.clock.skew_ms = 120_000  # they differ at first
+        node.machine.clock.skew_ms, node.machine.clock.drift = 120_000, 0  # they differ at first
     await on_two_shards(cluster)
     await cluster.admin(enableSharding="third", primaryShard=C)
     await cluster.inner.command("third", {"create": "c"})
