@@ -22,7 +22,7 @@ from psdb_base.errors import MongoError, is_interruption
 from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import VOLATILE, Env
-from psdb_query.expressions.core import ARRAY_LITERAL, FIELD_PATH, OBJECT_LITERAL, VARIABLE, Expr
+from psdb_query.expressions.core import FIELD_PATH, OBJECT_LITERAL, VARIABLE, Expr
 from psdb_query.filters import tree
 
 _MIRRORED: Final = {
@@ -31,10 +31,10 @@ _MIRRORED: Final = {
 _TOTAL_OPERATORS: Final = frozenset((*_MIRRORED, "$and", "$not", "$or"))
 """The operators that accept any values."""
 _CHOOSING_OPERATORS: Final = _TOTAL_OPERATORS | {
-    ARRAY_LITERAL, OBJECT_LITERAL, "$cmp", "$cond", "$ifNull", "$isArray", "$isNumber", "$toBool",
-    "$type",
+    OBJECT_LITERAL, "$cmp", "$cond", "$ifNull", "$isArray", "$isNumber", "$toBool", "$type",
 }  # fmt: skip
-"""The same, with the operators that test, choose or collect their operands."""
+"""The same, with the operators that test, choose or nest their operands. An array literal cannot
+fail either, but costs several times as much on columns."""
 
 
 class Condition(Struct, frozen=True):
@@ -202,7 +202,7 @@ def only_compares(expr: Expr) -> bool:
 
 
 def only_chooses(expr: Expr) -> bool:
-    """Like `only_compares`, but the expression may also choose among values, or collect them."""
+    """Like `only_compares`, but the expression may also choose among values, or nest them."""
     has_default = expr.operator == "$switch" and len(expr.operands) % 2 == 1
     if expr.operator in _CHOOSING_OPERATORS or has_default:
         return all(map(only_chooses, paced(expr.operands)))

@@ -244,6 +244,7 @@ IS_ODD, IS_FIRST = {"$mod": ["$_id", 2]}, {"$eq": ["$k", 1]}
     [
         (IS_FIRST, [IS_ODD], False),
         ({"$cond": [IS_FIRST, {"$ifNull": ["$no", True]}, False]}, [IS_ODD, IS_ODD], False),
+        ({"$eq": [["$k"], [1]]}, [IS_ODD], True),
         ({"$eq": [{"$abs": "$k"}, 1]}, [IS_ODD], True),
         (IS_FIRST, [{"$divide": [{"$toInt": "$z"}, "$_id"]}, IS_ODD], True),
     ],
