@@ -81,6 +81,10 @@ class ForeignSource(Protocol):
         """
         ...
 
+    async def count(self, spec: Document, context: CompileContext, run: Any) -> int:
+        """Like `size`, which must have succeeded, for a filter that an index answers alone."""
+        ...
+
     async def orders_of_queries(self) -> Counter[ScanOrder]:
         """Count the orders in which its queries and lookups have read the stored documents."""
         ...

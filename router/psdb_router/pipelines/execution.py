@@ -194,15 +194,24 @@ class RouterForeign:
         return self._ports.passthrough.examined
 
     async def size(self) -> int | None:
+        owners = await self._owners()
+        is_reached = self._ports.passthrough.reached.issuperset(owners)
+        return await self._count_on(owners) if is_reached else None
+
+    async def count(self, spec: Document, context: CompileContext, run: Run) -> int:  # noqa: ARG002
+        collation = self._ports.passthrough.body.get("collation") or {"locale": "simple"}
+        return await self._count_on(await self._owners(), query=spec, collation=collation)
+
+    async def _owners(self) -> list[Shard]:
         routing = self._ports.routing
         placement = await routing.find(self._db, self._name)
         if isinstance(placement, ChunkMap):
-            channels = [await routing.shard(name) for name in placement.owners]
-        else:
-            channels = [placement.channel]
-        if not self._ports.passthrough.reached.issuperset(channels):
-            return None
-        replies = [await each.command(self._db, {"count": self._name}) for each in channels]
+            return [await routing.shard(name) for name in placement.owners]
+        return [placement.channel]
+
+    async def _count_on(self, shards: list[Shard], **fields: Any) -> int:
+        """Count without a shard version, with which a shard would fetch to exclude orphans."""
+        replies = [await each.command(self._db, {"count": self._name, **fields}) for each in shards]
         return sum(int(reply["n"]) for reply in replies)
 
     async def run(self, pipeline: Pipeline, run: Run) -> AsyncIterator[Batch]:

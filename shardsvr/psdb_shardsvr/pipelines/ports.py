@@ -283,6 +283,11 @@ class Foreign:
     async def size(self) -> int:
         return 0 if (collection := self._collection) is None else collection.count
 
+    async def count(self, spec: Document, context: CompileContext, run: Run) -> int:
+        stages: list[Document] = [{"$match": spec}, {"$count": "n"}]
+        query = compile_pipeline(stages, context, database=self._db, place="$lookup")
+        return sum([int(row["n"]) async for batch in self.run(query, run) for row in batch])
+
     @pausable
     async def view(self) -> Pipeline | None:
         if (view := self._collection) is None or not view.is_view:

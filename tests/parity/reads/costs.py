@@ -114,10 +114,11 @@ class CostScenario:
     def _join(self, name, filters):
         field = self._source.expand(("ten", "hundred", "many", "many"))
         compared = {"$match": {"$expr": {("$eq", RANGES): [f"${field}", "$$x"]}}}
+        top = self._source.expand(([], [], [{"$sort": {"t": _WAY}}, {"$limit": 3}]))
         by = (
-            {"localField": field, "foreignField": field, "pipeline": filters},
-            {"let": {"x": f"${field}"}, "pipeline": [*filters, compared]},
-            {"let": {"x": f"${field}"}, "pipeline": [*filters, compared]},
+            {"localField": field, "foreignField": field, "pipeline": [*filters, *top]},
+            {"let": {"x": f"${field}"}, "pipeline": [*filters, compared, *top]},
+            {"let": {"x": f"${field}"}, "pipeline": [*filters, compared, *top]},
         )
         lookup = {"from": name, "...": by, "as": "j"}
         return [{"$lookup": lookup}, {"$project": {"n": {"$size": "$j"}}}]

@@ -109,6 +109,47 @@ def test_a_narrow_range_of_another_index_is_read_once(run):
     assert cost["documents"] < 1000
 
 
+@pytest.mark.parametrize(
+    ("condition", "rest"),
+    [
+        ({"group": {"$in": [1, 2]}}, []),
+        ({"$or": [{"group": 1}, {"rank": {"$gt": -100}}]}, [{"$sort": {"at": -1}}]),
+    ],
+)
+def test_a_few_values_of_another_index_are_read_once(run, condition, rest):
+    keys = {"user": 1}, {"group": 1, "at": -1}, {"rank": 1}
+    indexes = [{"key": key, "name": repr(key)} for key in keys]
+    documents = [
+        {"_id": n, "user": n % 199, "group": n % 40, "at": n, "rank": -n} for n in range(3000)
+    ]
+    near = {"$and": [{"$gte": ["$user", "$$u"]}, {"$lte": ["$user", {"$add": ["$$u", 1]}]}]}
+    found, cost = run(
+        *load(*indexes, view=[{"$match": condition}], documents=documents),
+        join(let={"u": "$_id"}, pipeline=[{"$match": {"$expr": near}}, *rest]),
+    )
+    kept = [n for n in range(3000) if n % 40 == 1 or (n < 100 if rest else n % 40 == 2)]
+    by = (lambda n: -n) if rest else (lambda n: n % 199)
+    expected = {u: sorted((n for n in kept if 0 <= n % 199 - u <= 1), key=by) for u in range(USERS)}
+    assert ids(found) == expected
+    assert cost["documents"] < 1000
+
+
+def test_counting_the_read_of_a_sharded_collection_examines_no_documents():
+    documents = [{"_id": n, "user": n % 200, "rank": -n} for n in range(3000)]
+    indexes = {"key": {"user": 1}, "name": "user"}, {"key": {"rank": 1}, "name": "rank"}
+    steps = (
+        {"insert": "users", "documents": [{"_id": n} for n in range(USERS)]},
+        *load(*indexes, view=[{"$match": {"rank": {"$gt": -400}}}], documents=documents),
+        join(**BY_USER),
+    )
+    names = "d.users", "d.events"
+    script = [("admin", {"shardCollection": name, "key": {"_id": "hashed"}}) for name in names]
+    ((found, cost),) = scripts.measure(script + [("d", each) for each in steps], sharded=True)
+    assert {u: sorted(e) for u, e in ids(found).items()} == {u: [u, u + 200] for u in range(USERS)}
+    assert cost["uses", "fullRead"]
+    assert cost["documents"] < USERS + 2 * 400
+
+
 def test_a_join_of_a_time_series_has_the_order_of_its_index(run):
     measurements = [each | {"t": DatetimeMS(each["at"])} for each in EVENTS]
     partial = {"key": {"user": 1}, "name": "some", "partialFilterExpression": {"user": 5}}

@@ -64,6 +64,7 @@ from psdb_query.stages.joins.match_order import (
     Reading,
     is_cheap_on_documents,
     match_order,
+    own_sort,
     shows_order,
 )
 from psdb_query.stages.joins.subqueries import equals_any, has_many_matches, restricted
@@ -262,10 +263,11 @@ class Join:
         if not await self._full_read.begins(useful):
             return None
         with self._full_read.optional():
+            equated = equated and (stored_path_of(self.foreign, equated) or equated)
             # The first attempt decides, because a source counts an abandoned read as a query.
             if self._reading is None:
                 self._reading = await self._plan_full_read(reader, equated)
-            if not await self._is_worth_reading(self._reading, equated):
+            if not await self._is_worth_reading(self._reading, reader, equated):
                 return None
             if self._order.precedes_stages:
                 return await self._attempt_stored_read(self._reading.pipeline, reader)
@@ -286,31 +288,20 @@ class Join:
         if whole.stages:
             prefix = compile_slice(self._stage, self._prefix)
             read = Reading(whole, await self.foreign.order_of_plan(prefix, self._run))
-        stored = equated and (stored_path_of(self.foreign, equated) or equated)
-        self._order = match_order(queries, read, reader, stored)
+        self._order = match_order(queries, read, reader, equated)
         return read
 
-    async def _is_worth_reading(self, read: Reading, equated: str) -> bool:
+    async def _is_worth_reading(self, read: Reading, reader: Pipeline, equated: str) -> bool:
         """Require of a read that gains little from columns that it spares documents."""
-        if self._full_read.spares_documents(None):
-            return True  # a count would cost a router a query
-        order, entries = self._order, None
+        order, work = self._order, self._full_read
         has_costly_stages = order.precedes_stages and not is_cheap_on_documents(read.pipeline)
-        if has_costly_stages or read.varying().keys() - {equated}:
-            entries = await read.entries(stored_of(self.foreign))
-        if entries is None:
-            if not (order.has_record_ids or has_costly_stages):
-                return True
-            entries = await self._entries_in(*read.leading_range())
-        return self._full_read.spares_documents(entries)
-
-    async def _entries_in(self, path: str, bounds: Document) -> int | None:
-        """Count the stored documents in a range, if an index can do that."""
-        stored = stored_of(self.foreign)
-        if not bounds or not await stored.is_indexed(path, [], self._collation):
-            return None
-        count = compile_slice(self._stage, [{"$match": {path: bounds}}, {"$count": "n"}])
-        return sum(int(row["n"]) for row in await collect(stored.run(count, self._run)) or ())
+        must_spare = order.has_record_ids or has_costly_stages
+        if not (must_spare or read.varying().keys() - {equated}) or own_sort(read.pipeline, reader):
+            return True
+        if work.spares_documents(None):
+            return True  # a count would cost a router a query
+        entries = await read.entries(stored_of(self.foreign), self._run)
+        return not must_spare if entries is None else work.spares_documents(entries)
 
     async def _order_of_queries(self) -> ScanOrder | None:
         return most_frequent(await self.foreign.orders_of_queries())

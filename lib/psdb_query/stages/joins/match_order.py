@@ -33,7 +33,7 @@ from psdb_query.filters import tree
 from psdb_query.filters.filter import conjuncts
 from psdb_query.sorting import compile_sort
 from psdb_query.stages.grouping.group import ignores_order
-from psdb_query.stages.model import InputPaths, Stage
+from psdb_query.stages.model import InputPaths, Run, Stage
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource
 from psdb_query.stages.scan_order import ScanOrder
@@ -99,23 +99,27 @@ class Reading(NamedTuple):
         nodes = self._conditions()
         return {n.path: n.value for n in nodes if type(n) is tree.Compare and n.op == "$eq"}
 
-    def leading_range(self) -> tuple[str, Document]:
-        """Return the first field of its index, and the comparisons of that with scalars."""
-        path = self.scan.key[0][0] if self.scan and self.scan.key else ""
-        compared = [n for n in self._conditions() if type(n) is tree.Compare and n.path == path]
-        return path, {n.op: n.value for n in compared if type(n.value) in SCALAR_TYPES}
-
     def varying(self) -> Document:
         """Return the fields of the scan's order that are not `fixed`."""
         fixed = self.fixed()
         return {path: way for path, way in self.scan.key if path not in fixed} if self.scan else {}
 
-    async def entries(self, stored: ForeignSource) -> int | None:
-        """Return a bound on the index entries that it reads, if its first field is `fixed`."""
-        if not (self.scan and self.scan.key) or (path := self.scan.key[0][0]) not in self.fixed():
+    async def entries(self, stored: ForeignSource, run: Run) -> int | None:
+        """Count the index entries within the bounds of its first field, if those are scalars."""
+        path = self.scan.key[0][0] if self.scan and self.scan.key else ""
+        bounds: Document = {}
+        for node in self._conditions():
+            if type(node) is tree.Compare and node.path == path:
+                bounds[node.op] = node.value
+            elif type(node) is tree.In and node.path == path and not node.regexes:
+                bounds["$in"] = list(node.values)
+        values = [v for op, each in bounds.items() for v in (each if op == "$in" else [each])]
+        if not values or not SCALAR_TYPES.issuperset(map(type, values)):
             return None
-        collation = self.pipeline.context.expressions.collation
-        return await stored.index_entries(path, [self.fixed()[path]], collation)
+        context = self.pipeline.context.expressions
+        if not await stored.is_indexed(path, values, context.collation):
+            return None
+        return await stored.count({path: bounds}, context, run)
 
     def orders_only_by(self, paths: set[str], collation: Collation | None) -> bool:
         """Return whether documents that tie at some paths arrive by their record ids."""
@@ -150,16 +154,23 @@ def match_order(queries: Reading, read: Reading, reader: Pipeline, equated: str)
             return of_output
     if read.scan == queries.scan:
         return MatchOrder({})
-    first = next((stage for stage in reader.stages if stage.name != "$match"), None)
-    if isinstance(first, SortStage) and not first.sorter.needs_meta:
-        if not (is_cheap_on_documents(read.pipeline) or _combines(read.pipeline)):
-            return MatchOrder(first.sorter.spec, collation, keeps_ties=False)
+    own = own_sort(read.pipeline, reader)
+    if own and not is_cheap_on_documents(read.pipeline):
+        return MatchOrder(own, collation, keeps_ties=False)
     # The read of the stored documents has no sort, and so scans forward.
     return order._replace(
         reverses_ties=queries.scan.is_backward,
         precedes_stages=True,
         has_record_ids=not read.orders_only_by(indexed, order.collation),
     )
+
+
+def own_sort(read: Pipeline, reader: Pipeline) -> Document:
+    """Return the sort with which a reader begins, if that can replace the order of its input."""
+    first = next((stage for stage in reader.stages if stage.name != "$match"), None)
+    if not isinstance(first, SortStage) or first.sorter.needs_meta or _combines(read):
+        return {}
+    return first.sorter.spec
 
 
 def is_cheap_on_documents(read: Pipeline) -> bool:

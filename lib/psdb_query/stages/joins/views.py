@@ -13,7 +13,7 @@ from typing import Any, Final
 from bson.objectid import ObjectId
 from msgspec.structs import replace
 
-from psdb_base.documents.values import SCALAR_TYPES
+from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_query.context import Collation, CompileContext
 from psdb_query.filters import tree
 from psdb_query.filters.filter import conjuncts
@@ -70,6 +70,9 @@ class ExpandedView:
     async def size(self) -> int | None:
         await self._source.view()  # see `_indexed_path`
         return await self.stored.size()
+
+    async def count(self, spec: Document, context: CompileContext, run: Any) -> int:
+        return await self.stored.count(spec, context, run)
 
     def run(self, pipeline: Any, run: Any) -> AsyncIterator[Batch]:
         return self._source.run(pipeline, run)
