@@ -58,6 +58,8 @@ _SCANNED_PER_RANKED: Final = 64
 """Ranking a record of a zone costs as much as this many documents in a top-k sort of columns."""
 _CACHED_PER_FETCH: Final = 96
 """Fetching a record of a series costs as much as scanning this many rows of cached columns."""
+_CACHED_PER_RETURNED: Final = 24
+"""The same if the read returns all of its matches, which a scan has to fetch too."""
 _COLUMN_ROW_BYTES: Final = 64
 """An estimate for the few columns that a query of a series reads."""
 _KEYS_PER_FETCH: Final = 16
@@ -365,14 +367,17 @@ class _Search:
 
     def _affordable_fetches(self) -> float:
         """Return how many records of series can be fetched for the cost of scanning columns."""
-        query, pipeline = self._query, self._read.pipeline
+        query, read = self._query, self._read
         # Each fetch repeats the filter, which doubles its cost, because metadata can be updated.
         at_present = scan_cost(query) / 2 * self._rows / max(1, query.collection.count)
-        if pipeline is not None and pipeline.context.place == "$lookup":
+        if read.pipeline is not None and read.pipeline.context.place == "$lookup":
             return max(at_present, _JOINED_IDS_MIN)
         # Only a scan caches columns, so a query that waited for them would fetch each time.
         fits = query.collection.count * _COLUMN_ROW_BYTES <= COLUMN_BUDGET.bytes_max
-        return self._rows / _CACHED_PER_FETCH if fits else at_present
+        if not fits:
+            return at_present
+        returns_matches = read.needed is None and read.sort is None and not read.stages
+        return self._rows / (_CACHED_PER_RETURNED if returns_matches else _CACHED_PER_FETCH)
 
     @pausable
     def _matching_zones(self) -> nodes.Node | None:

@@ -252,6 +252,15 @@ def test_a_series_is_fetched_only_if_that_costs_less_than_its_columns(member, le
     assert examined <= work["documents"] < examined + 10
 
 
+def test_a_longer_series_is_fetched_if_the_read_returns_its_measurements(member):
+    member.run(create="c", timeseries=WITH_META)
+    rows = [{"t": ago(n), "m": {"host": int(n >= 60)}, "v": n} for n in range(2400)]
+    member.run(insert="c", documents=rows)
+    values, work = member.values("c", {"$match": {"m.host": 0}})
+    assert values == [*range(60)]
+    assert work["documents"] < 70
+
+
 def test_the_queries_of_a_join_fetch_their_series_from_a_long_range(member):
     member.run(create="c", timeseries=WITH_META)
     member.run(insert="c", documents=history(10 * SHORT))
