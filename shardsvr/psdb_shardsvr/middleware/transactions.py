@@ -152,7 +152,7 @@ class StatementSteps:
         if request.generic.start_transaction and not work.reads_at_time:
             nearby = await briefly_decided(engine, request, at)
             undecided = [one for one in nearby if not one.ended.is_set()]
-            if undecided:
+            if undecided:  # those that it could match must also end before the renewal
                 await decided(engine, request, at)
             is_later = any(one.decided == 0 or (one.decided or 0) > at for one in nearby)
             if is_later and engine.transactions.renew(work):
