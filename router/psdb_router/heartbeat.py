@@ -1,7 +1,7 @@
 """The router's heartbeat, which keeps its document in `config.mongos` current.
 
-Each heartbeat also reloads the list of shards, which is how an idle router learns of a removal. It
-saves the sampled queries, and its reply lists the collections to sample.
+Each heartbeat also saves the sampled queries, and its reply lists the collections to sample. It
+then reloads the list of shards, which is how an idle router learns of a removal.
 """
 
 from __future__ import annotations
@@ -56,9 +56,14 @@ class Heartbeat:
             await asyncio.sleep(PING_SECONDS)
 
     async def send(self) -> None:
-        await self._routing.refresh_shards()  # first, because it needs no primary
+        await self._routing.config.settle()
+        if not self._routing.config.has_lost_primary():
+            await self._report()
+        await self._routing.refresh_shards()
         for channel in self._routing.channels():
             channel.follow()  # so that a shard is known to be down before a request could choose it
+
+    async def _report(self) -> None:
         await self._sampler.save()
         reply = await self._routing.config.from_primary(
             "admin",
