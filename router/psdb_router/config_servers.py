@@ -111,10 +111,7 @@ class ConfigServers:
             await asyncio.sleep(_SECONDARY_PAUSE_SECONDS)
 
     def reaches_only_secondaries(self) -> bool:
-        return self.has_lost_primary() and not self.reaches_none()
-
-    def reaches_none(self) -> bool:
-        return self.has_lost_primary() and len(self.channel.failures()) >= len(self.channel.pools())
+        return self.has_lost_primary() and len(self.channel.failures()) < len(self.channel.pools())
 
     def _outage_seconds(self) -> float:
         return self.channel.outage_seconds() if isinstance(self.channel, ReplicaSetShard) else 0.0

@@ -334,9 +334,6 @@ class RoutingTable:
 
     async def has_changed(self, db: str, name: str, placement: Target | ChunkMap) -> bool:
         """Reload a placement and compare it. Without the config servers, the cached one stands."""
-        await self.config.settle()
-        if self.config.reaches_none():
-            return False
         try:
             latest = await self._load(db, name, create=False, is_verified=False)
         except MongoError as error:

@@ -42,8 +42,6 @@ async def run_on_shards(
     chunk_map: ChunkMap,
     command: Document | None = None,
     shards: list[str] | None = None,
-    *,
-    versioned: bool = True,
     primary: Target | None = None,
 ) -> dict[str, Document]:
     """Run a command on the shards of a collection; return the replies by shard.
@@ -51,7 +49,6 @@ async def run_on_shards(
     Args:
         command: The command without generic arguments; by default the client's.
         shards: The shards to run it on; by default all that own chunks.
-        versioned: Whether to attach shard versions.
         primary: The database's primary shard, if the command depends on that role. It then also
             checks the database version, because `movePrimary` changes no shard version.
     """
@@ -60,13 +57,17 @@ async def run_on_shards(
     fields = passthrough.command_fields() if command is None else command
     generic = passthrough.for_write() if request.command.write_concern else passthrough.for_read()
     channels = [await router.routing.shard(name) for name in names]
-    versions = {name: chunk_map.routed(name) for name in names if versioned}
+    versions = {name: chunk_map.routed(name) for name in names}
+    if request.target == chunk_map.ns:
+        versions = {
+            name: RoutingMetadata.of_sources({chunk_map.ns: versions[name]}) for name in names
+        }
     if primary is not None and primary.routed is not None:
         shard_version = versions[primary.shard].shard
         versions[primary.shard] = RoutingMetadata(shard_version, primary.routed.database)
     replies = await asyncio.gather(
         *(
-            passthrough.run(channel, request.db, fields | generic, versions.get(name))
+            passthrough.run(channel, request.db, fields | generic, versions[name])
             for name, channel in zip(names, channels, strict=True)
         ),
         return_exceptions=True,
@@ -367,6 +368,14 @@ async def db_stats(request: Request[Router]) -> Any:
     return result
 
 
+async def _forward_by_namespace(request: Request[Router], placement: Target) -> Any:
+    """Forward a command whose first field is a whole namespace, with that one's versions."""
+    routed = None
+    if placement.routed is not None and not placement.is_foreign:
+        routed = RoutingMetadata.of_sources({request.target: placement.routed})
+    return await request.node.forwarder.forward(request, placement.channel, routed)
+
+
 async def data_size(request: Request[Router]) -> Any:
     """Sum `dataSize` over the shards of a collection."""
     router, body = request.node, request.body
@@ -375,11 +384,11 @@ async def data_size(request: Request[Router]) -> Any:
     ns_db, name = split_namespace(request.target)
     placement = await router.routing.find(ns_db, name)
     if not isinstance(placement, ChunkMap):
-        return await router.forwarder.forward(request, placement.channel)
+        return await _forward_by_namespace(request, placement)
     pattern = body.get("keyPattern")
     if pattern is not None and pattern != placement.pattern.spec:
         raise MongoError(Code.BAD_VALUE, "keyPattern must equal shard key")
-    parts = await run_on_shards(request, placement, versioned=False)
+    parts = await run_on_shards(request, placement)
     return {
         "size": Int64(sum(int(part["size"]) for part in parts.values())),
         "numObjects": Int64(sum(int(part["numObjects"]) for part in parts.values())),
@@ -400,7 +409,7 @@ async def split_vector(request: Request[Router]) -> Any:
         )
     placement = await router.routing.find(db, name)
     if not isinstance(placement, ChunkMap):
-        return await router.forwarder.forward(request, placement.channel)
+        return await _forward_by_namespace(request, placement)
     pattern, shards, bounds = (
         placement.pattern,
         placement.owners,
@@ -415,7 +424,8 @@ async def split_vector(request: Request[Router]) -> Any:
             Code.INVALID_OPTIONS,
             f"The range for the namespace {request.target} is required to be owned by one shard",
         )
-    return await router.forwarder.forward(request, await router.routing.shard(shards[0]))
+    routed = RoutingMetadata.of_sources({placement.ns: placement.routed(shards[0])})
+    return await router.forwarder.forward(request, await router.routing.shard(shards[0]), routed)
 
 
 # -- explain ---------------------------------------------------------------------------------------
