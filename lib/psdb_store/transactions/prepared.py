@@ -166,6 +166,11 @@ class PreparedTransaction:
         intents.prepared[self] = PreparedVersions(changes.versions, self.ended)
         self._held.append((c, rids, keys))
 
+    def retained_versions(self) -> dict[str, PreparedVersions]:
+        """Return its versions in each existing collection; see `PreparedVersions.retained`."""
+        held = (c for c, _, _ in self._held)
+        return {c.ns: c.intents.prepared[self].retained() for c in held if c.intents is not None}
+
     def release(self) -> None:
         """Release all write intents."""
         held, self._held = self._held, []

@@ -22,6 +22,10 @@ class PreparedVersions:
         self._ended = ended
         self._tables: dict[tuple[str, Collation | None], dict[bytes, list[Record]]] = {}
 
+    def retained(self) -> PreparedVersions:
+        """Return a copy that outlasts the decision. An open read view must keep the old ones."""
+        return PreparedVersions(self.all().copy, asyncio.Event())
+
     @pausable
     def while_undecided(self, records: list[Record]) -> Iterator[Record]:
         """Yield versions until the decision, after which they may no longer be readable."""

@@ -84,12 +84,6 @@ class OpenTransactions:
         An earlier decision is never replaced.
         """
         if prepared.decided == 0:
-            # Their clients may have seen this commit elsewhere, yet their snapshots would miss it.
-            for transaction in list(self._open):
-                if prepared in transaction.overtaken and transaction.view.at < timestamp_to_int(
-                    time
-                ):
-                    transaction.end()
             session = SessionPart(prepared.lsid, prepared.number, COMMITTED, time)
             self._writer.append_decision(session, prepared.writes, by)
         return prepared.index

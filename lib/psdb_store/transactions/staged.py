@@ -320,6 +320,10 @@ class StagedCollection(Snapshot):
         holder = None if intents is None else intents.records.get(rid)
         if holder is not None and holder.may_commit_by(self.view.at):
             raise IntentConflictError(holder)
+        if self._transaction.overtaken and rid not in self.records:
+            self.view.latest_for_write(
+                self.collection, rid
+            )  # a later commit may have freed the key
 
     def release(self) -> None:
         """Release all write intents."""

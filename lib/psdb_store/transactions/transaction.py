@@ -10,7 +10,7 @@ large commit first computes its `ChangeSet` in slices (`compute_commit`).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
 from itertools import repeat
 from typing import Any, Final, Self
@@ -35,6 +35,7 @@ from psdb_store.records.stubs import IntermediateVersions, indexes_of_stubs
 from psdb_store.state_machine import StateMachine
 from psdb_store.transactions.created_collections import CollectionCreator, namespace_conflict
 from psdb_store.transactions.prepared import OUTCOME, PreparedTransaction, Writes, writes_of
+from psdb_store.transactions.prepared_versions import PreparedVersions
 from psdb_store.transactions.quota import StagingQuota
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
 from psdb_store.transactions.write_intents import write_conflict
@@ -78,7 +79,8 @@ class Transaction(RowWriter):
         is_prepared: Always false. Preparing ends this object and sets `prepared`.
         is_committed: Whether it ended by committing.
         prepared: The prepared transaction that replaced it, if any.
-        overtaken: The stalled prepared transactions that its first statement has not waited for.
+        overtaken: The stalled prepared transactions that its first statement has not waited for,
+            each with its versions by namespace.
         on_end: Called when it ends for any reason.
         quota: Limits its staged documents, if it is a client's transaction.
         steps: The staged writes, in order.
@@ -108,7 +110,7 @@ class Transaction(RowWriter):
         self.is_open = True
         self.is_committed = False
         self.prepared: PreparedTransaction | None = None
-        self.overtaken: Sequence[PreparedTransaction] = ()
+        self.overtaken: dict[PreparedTransaction, dict[str, PreparedVersions]] = {}
         self.on_end: Callable[[], None] = _noop
         self.steps: list[Rows] = []
         self._times: list[int] = []  # when each row was staged
@@ -484,7 +486,7 @@ class Transaction(RowWriter):
         if self._commit_writes > _SMALL_STEPS or self.has_large_steps:
             release_later([self._states, self.steps, self._computed, self._intermediate])
         self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
-        self._times, self._computed, self.overtaken = [], None, ()
+        self._times, self._computed, self.overtaken = [], None, {}
         self._intermediate, self._stubbed = IntermediateVersions(), {}
         if self.quota is not None:
             self.quota.release(self)

@@ -323,7 +323,9 @@ class CollectionCommand(FastPathCommand):
             )
             work = current.work
             is_restricted = collection.is_capped and work.reads_at_time  # in older versions
-            if collection.changed_at <= work.view.at and not (work.made or is_restricted):
+            if collection.changed_at <= work.view.at and not (
+                work.made or is_restricted or work.overtaken
+            ):
                 if work.reads_at_time or not (starts or collection in work.touched):
                     check_snapshot_time(context.sharding, collection.ns, work)
                 elements = self.execute(work.state(collection), template, work)

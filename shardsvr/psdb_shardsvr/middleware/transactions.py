@@ -11,6 +11,7 @@ transaction
 from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.auth.targets import written_namespaces
 from psdb_server.declarations.model import Declaration, Kind
@@ -27,7 +28,7 @@ from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication.states import not_primary
 from psdb_shardsvr.transactions import reporting
-from psdb_shardsvr.transactions.prepare_conflicts import briefly_decided, decided
+from psdb_shardsvr.transactions.prepare_conflicts import briefly_decided, check_overtaken, decided
 from psdb_shardsvr.transactions.sessions import Transactions, session_of
 from psdb_shardsvr.transactions.waiting import check_out_session
 from psdb_store.transactions.transaction import Transaction
@@ -121,7 +122,7 @@ class StatementSteps:
                 self._clock, transaction, request.op.elapsed_seconds() - started
             )
             try:
-                if len(self._storage.engine.state.prepared):
+                if len(self._storage.engine.state.prepared) or transaction.work.overtaken:
                     await self._wait_for_prepared(request, transaction.work)
                 for db, name in written:
                     if (refusal := self._refusal(db, name)) is not None:
@@ -146,18 +147,20 @@ class StatementSteps:
 
         return part
 
+    @pausable
     async def _wait_for_prepared(self, request: Request, work: Transaction) -> None:
         """Wait for prepare conflicts. The client may have seen them commit on other shards."""
         engine, at = self._storage.engine, work.view.at
         if request.generic.start_transaction and not work.reads_at_time:
             nearby = await briefly_decided(engine, request, at)
-            undecided = [one for one in nearby if not one.ended.is_set()]
-            if undecided:  # those that it could match must also end before the renewal
-                await decided(engine, request, at)
+            if not all(one.ended.is_set() for one in nearby):
+                await decided(engine, request, at)  # those that it could match precede the renewal
             is_later = any(one.decided == 0 or (one.decided or 0) > at for one in nearby)
             if is_later and engine.transactions.renew(work):
-                work.overtaken = undecided
+                undecided = (one for one in nearby if one.decided == 0)
+                work.overtaken = {one: one.retained_versions() for one in undecided}
         await decided(engine, request, work.view.at)
+        check_overtaken(request, work)
 
     def _refusal(self, db: str, name: str) -> MongoError | None:
         """Return the error for a write to a collection that transactions may not write."""

@@ -32,14 +32,15 @@ from psdb_query.filters import Filter, tree
 from psdb_query.filters.filter import conjuncts
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.transactions.read_sets import Selection, read_set, used_namespaces
+from psdb_shardsvr.transactions.read_sets import Selection, only_namespace, read_set
 from psdb_shardsvr.transactions.waiting import wait_for
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.transactions.prepared import PreparedTransaction
 from psdb_store.transactions.prepared_versions import PreparedVersions
-from psdb_store.transactions.write_intents import IntentHolder
+from psdb_store.transactions.transaction import Transaction
+from psdb_store.transactions.write_intents import IntentHolder, write_conflict
 
 _DECISION_SECONDS: Final = 1.0
 """A transaction that has been prepared for longer is probably waiting for a server that is down."""
@@ -57,13 +58,19 @@ def conflicts(collection: Collection, filter_: Filter, env: Env) -> Iterator[Int
     for holder, versions in prepared.items():
         if holder.ended.is_set():
             continue
-        for record in versions.while_undecided(_candidates(versions, filter_)):
-            if _could_match(conditions, record.document(), env):
-                yield holder
-                break
-        else:
-            if holder.ended.is_set():  # during a pause, so its versions were not all examined
-                yield holder
+        # If it ends during a pause, its versions have not all been examined.
+        if _has_match(versions, filter_, conditions, env) or holder.ended.is_set():
+            yield holder
+
+
+@pausable
+def _has_match(
+    versions: PreparedVersions, filter_: Filter, conditions: list[Filter], env: Env
+) -> bool:
+    for record in versions.while_undecided(_candidates(versions, filter_)):
+        if _could_match(conditions, record.document(), env):
+            return True
+    return False
 
 
 @pausable
@@ -122,19 +129,40 @@ async def decided(engine: Engine, request: Request, at: int) -> None:
 
 
 async def briefly_decided(engine: Engine, request: Request, at: int) -> list[PreparedTransaction]:
-    """Briefly wait for the transactions that write any collection of a request, and return them.
+    """Briefly wait for the transactions that write a request's collection, and return them.
 
     A transaction's first statement does this. Its later statements are unknown, and by then its
-    snapshot can no longer move past a commit that its client may have seen on another shard.
+    snapshot can no longer move past a commit that its client may have seen on another shard. A
+    statement that uses several collections waits for all prepared transactions.
     """
-    used = used_namespaces(request)
-    found = [one for one in engine.state.prepared if one.at <= at and one.namespaces & used]
+    ns = only_namespace(request)
+    found = [
+        one for one in engine.state.prepared if one.at <= at and (not ns or ns in one.namespaces)
+    ]
     for one in found:
         left = one.known_since + _DECISION_SECONDS - engine.clock.monotonic()
         with suppress(TimeoutError):
             async with asyncio.timeout(left):
                 await wait_for(request.op, one.ended)
     return found
+
+
+@pausable
+def check_overtaken(request: Request, work: Transaction) -> None:
+    """Raise WriteConflict (112) if a statement would miss a commit that `briefly_decided` left."""
+    for one, versions in work.overtaken.items():
+        for ns, matching, has_documents in (
+            read_set(request, one.namespaces) if (one.decided or 0) > work.view.at else ()
+        ):
+            if ns not in versions:
+                is_missed = one.concerns(ns)
+            elif matching is None:
+                is_missed = has_documents
+            else:
+                filter_, env = matching
+                is_missed = _has_match(versions[ns], filter_, _conditions(filter_), env)
+            if is_missed:
+                raise write_conflict()
 
 
 @pausable

@@ -66,11 +66,11 @@ def read_set(request: Request[Any], written: Container[str]) -> Iterator[Selecti
                 yield Selection(ns, None, has_documents)
 
 
-def used_namespaces(request: Request[Any]) -> set[str]:
-    """Return the collections that a request names, and the sources of its views."""
-    names = {f"{db}.{name}" for db, name, _ in targets_of(request)}
-    names.add(f"{request.db}.{request.target}")  # an internal command has no targets
-    return {ns for name in names for ns in _with_sources(request, name)}
+def only_namespace(request: Request[Any]) -> str:
+    """Return the collection that a request names, or "" if it is a view or there are others."""
+    ns = f"{request.db}.{request.target}"
+    has_others = any(f"{db}.{name}" != ns for db, name, _ in targets_of(request))
+    return "" if has_others or request.node.catalog.view_sources(ns) else ns
 
 
 @pausable

@@ -12,7 +12,6 @@ import pytest
 from psdb_shardsvr.transactions import prepare_conflicts
 from sim.operations.scripted import DB, A, B, C, scripted
 from sim.protocol.steps import (
-    TRANSIENT,
     Transaction,
     client_of,
     fail_point,
@@ -265,26 +264,37 @@ async def test_an_unsharded_collection_through_another_router(cluster, kind):
     assert await stored(cluster, "u") == [{"_id": 1, "n": 7}]
 
 
+SAME = {"find": "u", "filter": {"_id": 5}}
+INSERTED = update({"_id": 1}, {"n": 7}, "u")
+REINSERT = {"insert": "u", "documents": [{"_id": 6}]}
+LATER = {  # the delay of the decision, the lead of its time, two statements, and the outcome
+    "a prompt decision": (500, 60, SAME, INSERTED, 1),
+    "after a join": (500, 60, aggregate("v", joining("w")), INSERTED, 1),
+    "equal clocks": (3000, 0, SAME, INSERTED, 1),
+    "a missed insert": (3000, 60, SAME, INSERTED, "WriteConflict"),
+    "a missed delete": (3000, 60, SAME, {"find": "u", "filter": {"_id": 6}}, "WriteConflict"),
+    "a freed key": (3000, 60, SAME, REINSERT, "WriteConflict"),
+    "another document": (3000, 60, SAME, update({"_id": 5}, {"n": 7}, "u"), 1),
+}
+
+
 @pytest.mark.sweep
-@pytest.mark.parametrize(
-    ("delay_ms", "ahead_seconds", "is_aborted"),
-    [(500, 60, False), (3000, 0, False), (3000, 60, True)],
-)
+@pytest.mark.parametrize("case", LATER)
 @scripted
-async def test_a_later_statement_does_not_miss_a_commit(
-    cluster, delay_ms, ahead_seconds, is_aborted
-):
+async def test_a_later_statement_does_not_miss_a_commit(cluster, case):
     """The commit time is later than any that `A` knows, and the first statement has no conflict."""
+    delay_ms, ahead_seconds, opening, statement, expected = LATER[case]
     for node in cluster.nodes:
         node.machine.clock.skew_ms, node.machine.clock.drift = 120_000, 0  # they differ at first
     await on_two_shards(cluster)
     await cluster.admin(enableSharding="third", primaryShard=C)
     await cluster.inner.command("third", {"create": "c"})
     other = client_of(cluster, second_router=True)
-    await other.command(DB, {"insert": "u", "documents": [{"_id": 5}]})
+    await other.command(DB, {"insert": "u", "documents": [{"_id": 5}, {"_id": 6}]})
     first = Transaction(cluster)
     await first.run(insert="c", documents=numbered([110]))
     await first.run(insert="u", documents=[{"_id": 1}])
+    await first.run(delete="u", deletes=[{"q": {"_id": 6}, "limit": 1}])
     await first.run("third", insert="c", documents=[{}])
     clock = cluster.primary(C).member.clock
     clock.advance(clock.next() + (ahead_seconds << 32) + 1000)
@@ -295,12 +305,11 @@ async def test_a_later_statement_does_not_miss_a_commit(
     await cluster.until(lambda: cluster.part(B).count)
     second = Transaction(cluster, client=other)
     async with asyncio.timeout(1.5):
-        assert (await second.run(find="u", filter={"_id": 5}))["ok"]
+        assert (await second.run(**opening))["ok"]
     await commit
-    reply = await second.run(**update({"_id": 1}, {"n": 7}, "u"))
-    assert (reply.get("errorLabels"), reply.get("n")) == (
-        (TRANSIENT, None) if is_aborted else (None, 1)
-    ), reply
+    for _ in range(3):  # the later ones could take the fast path
+        assert (await second.run(**SAME))["ok"]
+    assert outcome(await second.run(**statement)) == expected
 
 
 @pytest.mark.workload
