@@ -101,16 +101,13 @@ def meets_dropped_collection(case):
     return case.moment in HELD and _runs(case, "drop", "dropDatabase")
 
 
-def merge_after_drop(case):
-    """A `$merge` that has read its input writes it even if that database is dropped meanwhile."""
-    stages = [stage for step in REQUESTS[case.request].steps for stage in _stages_of(step)]
+def pipeline_across_drop(case):
+    """A pipeline that has read its input joins or merges it even if its database is recreated."""
+    request, context = REQUESTS[case.request], CONTEXTS[case.context]
+    is_pipeline = request.uses_other and request.steps[0].name in ("aggregate", "find")
     is_routed = case.sharded != "none" or _runs(case, "shardCollection", "moveCollection")
     is_concurrent = case.moment in HELD and _runs(case, "dropDatabase")
-    return is_routed and is_concurrent and any("$merge" in stage for stage in stages)
-
-
-def _stages_of(step):
-    return step.command.get("pipeline", ())
+    return is_pipeline and is_routed and is_concurrent and not context.has_snapshot
 
 
 def _runs(case, *names):

@@ -71,6 +71,8 @@ class Judge:
                 runs, is_partial = without, False
             else:
                 runs, is_partial = runs + without, is_partial or not step.is_atomic
+        if exceptions.pipeline_across_drop(case):
+            return None
         for number, result in enumerate(results):
             expected = [run.results[number] for run in runs]
             if wrong := _mismatch(result, expected, number in mixed):
@@ -78,8 +80,7 @@ class Judge:
             if number not in mixed:
                 runs = [run for run in runs if run.results[number] == result]
         wrong = _mismatch(history.contents, [run.contents for run in runs], is_partial)
-        is_wrong = wrong and not exceptions.merge_after_drop(case)
-        return Finding("wrong data", wrong) if is_wrong else None
+        return Finding("wrong data", wrong) if wrong else None
 
     def _is_refusal(self, case, failure):
         """Return whether sharding forbids the request, as a new router confirms."""

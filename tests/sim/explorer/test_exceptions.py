@@ -12,7 +12,7 @@ from pymongo.read_concern import ReadConcern
 from psdb_base.errors import Code
 from sim.explorer.changes import CHANGES, SHARDED
 from sim.explorer.contexts import CONTEXTS
-from sim.explorer.dataset import HIGH, KEYS, LOW, MAIN, OTHER, A, B
+from sim.explorer.dataset import HIGH, KEYS, LOW, MAIN, OTHER, A, B, join
 from sim.explorer.driver import RETRYABLE_CODES
 from sim.explorer.mongodb import mongo_cluster
 from sim.explorer.requests import REQUESTS
@@ -167,3 +167,10 @@ def test_merge_after_drop(mongo):
         assert mongo.change("recreate-database", OTHER) is None
     assert merge.result() is None
     assert mongo.db[OTHER].count_documents({"_id": {"$in": [*KEYS]}}) == len(KEYS)
+
+
+def test_join_after_drop(mongo):
+    mongo.load("both")
+    cursor = mongo.db[MAIN].aggregate([{"$limit": 99}, join(OTHER)], batchSize=2)
+    assert mongo.change("recreate-database", OTHER) is None
+    assert 1000 in {match["v"] for row in cursor for match in row["joined"]}
