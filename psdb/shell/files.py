@@ -60,7 +60,10 @@ def _file_status(path: str) -> tuple[dict[str, float], bool, bool]:
     with _reporting("stat", path) as file:
         status = file.stat()
     fields = {name: float(getattr(status, f"st_{name}", 0)) for name in _STATUS_FIELDS}
-    fields |= {f"{kind}timeMs": getattr(status, f"st_{kind}time_ns") / 1e6 for kind in "acm"}
+    for kind in "acm":
+        # Node adds these two terms. A single division can round to another last digit.
+        seconds, nanoseconds = divmod(getattr(status, f"st_{kind}time_ns"), 10**9)
+        fields[f"{kind}timeMs"] = seconds * 1e3 + nanoseconds / 1e6
     return fields, stat.S_ISREG(status.st_mode), stat.S_ISDIR(status.st_mode)
 
 

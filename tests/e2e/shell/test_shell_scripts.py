@@ -362,3 +362,11 @@ def test_a_bracket_in_a_literal_does_not_hide_the_end_of_a_long_statement(text):
     documents = '{s: "a; b"},\n' * 60
     source = f"db.c.insertMany([{documents}{{s: {text}\n }}])\ndb.c.count()\n"
     assert translate("stdin", source).code.count("__shell.value") == 2
+
+
+def test_the_time_of_a_file_is_rounded_as_in_node(piped, tmp_path, capsys):
+    os.utime(tmp_path, ns=(0, 1861854005809092697))
+    if tmp_path.stat().st_mtime_ns % 1000 != 697:
+        pytest.skip("the file system does not store nanoseconds")
+    piped.run(f"String(fs.statSync({json.dumps(str(tmp_path))}).mtimeMs)", as_file=True)
+    assert "1861854005809.0928" in capsys.readouterr().out  # from Node.js 20
