@@ -123,7 +123,9 @@ def test_a_standalone_becomes_a_set_and_stays_one(tmp_path: Path) -> None:
         assert "setName" not in client.admin.command("hello")
         assert client.t.c.count_documents({}) == 50
         assert "without --replSet" in str(client.admin.command("getLog", "startupWarnings"))
-        assert client.local.system.replset.find_one()["members"] == config_members
+        stored = client.local.system.replset.find_one()
+        assert stored["members"] == config_members
+        assert client.local.system.replset.find_one({"_id": stored["_id"]}) == stored
         assert client.local.oplog.rs.find_one({"op": "n"})
         with pytest.raises(OperationFailure, match="replSetReconfig"):
             client.local.system.replset.delete_many({})

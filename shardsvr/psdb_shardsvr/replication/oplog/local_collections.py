@@ -46,9 +46,9 @@ class LocalCollections:
         if c is None:
             return
         for record in c.scan(None, 2):
-            c.mark_deleted(record, b"config", 0)
+            c.mark_deleted(record, c.id_key_of(record), 0)
             c.purge_tombstone(record.rid)
-        c.put(Record(c.next_rid, encode(document), 0), b"config", None)
+        c.put(Record(c.next_rid, encode(document), 0), c.id_key(document["_id"]), None)
         c.dirty.clear()
 
     def measure(self) -> None:
