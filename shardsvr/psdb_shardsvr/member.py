@@ -523,6 +523,9 @@ class Member(Node):
         self.coordinators.end()
         self.migrations.reset()
 
+    def keep_history(self) -> None:
+        self.history.note_read()
+
     def _resume_alone(self) -> None:
         """Discard what a standalone derived from the writes that a full disk has undone."""
         if not self.engine.state.memberships:

@@ -163,9 +163,8 @@ class ForeignDatabase(ForeignChannel):
         if "postBatchResumeToken" in cursor or cursor_id in self._ending_streams:
             self._ending_streams.add(cursor_id)
             query = {"find": "engineSwitches", "filter": {"_id": self.name}}
-            for record in (await self._config.from_primary("config", query))["cursor"][
-                "firstBatch"
-            ]:
+            switches = await self._config.from_primary("config", query)
+            for record in switches["cursor"]["firstBatch"]:
                 for end in record["engineEnds"]:
                     if end["version"] == self.version:
                         events = truncate_batch(reply_body, cursor_id, self.name, end["token"])

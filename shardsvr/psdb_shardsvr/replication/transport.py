@@ -29,6 +29,9 @@ from psdb_wire.frames import Message as WireMessage
 from psdb_wire.states import PeerKind
 
 _RAFT_FIELD: Final = b"\x10_replSetRaft\0"
+_KEEPS_HISTORY: Final = "history"
+"""Marks the messages of a leader that retains old versions for snapshot reads. Its followers then
+do so too, before they learn of a later commit, so a snapshot session outlasts a failover."""
 
 
 class Transport:
@@ -98,6 +101,8 @@ class Transport:
             body.get(witness.FIELD, {}), message.term, lines or []
         ):
             return
+        if _KEEPS_HISTORY in body:
+            replica_set.server.keep_history()
         if lines and self._fail_points.fire("stopReplProducer") is not None:
             return  # drop the entries; heartbeats from the leader still arrive
         if self._addresses.get(message.sender) != sender:
@@ -127,6 +132,8 @@ class Transport:
         if lines and not log_format.understands(self._set, host, lines):
             return
         document = self._envelope(message)
+        if type(message) in (Append, Heartbeat) and self._set.storage.engine.versions.history_ms:
+            document[_KEEPS_HISTORY] = True
         body = with_lines(document, lines) if lines else [encode(document)]
         sent = self.peers.send(host, message.to, body)
         driver = self._set.driver

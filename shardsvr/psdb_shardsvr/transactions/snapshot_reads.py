@@ -3,7 +3,7 @@
 A read uses the client's `atClusterTime`, or else the latest committed time. The reply reports that
 time, and the client's session sends it with later reads. Old versions are retained for
 `minSnapshotHistoryWindowInSeconds`, but only from the first such read on, so other workloads do not
-pay for them.
+pay for them. A secondary also retains them while its primary does.
 """
 
 from __future__ import annotations
