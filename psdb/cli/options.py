@@ -159,6 +159,8 @@ def _check_security(options: argparse.Namespace) -> None:
     """Raise ValueError if the flags conflict, or leave the servers unable to authenticate."""
     if options.auth and options.noauth:
         raise ValueError("--noauth cannot be used when authentication is enabled")
+    if getattr(options, "markSecured", False) and not options.auth:
+        raise ValueError("--markSecured requires --auth")
     mode = "keyFile" if options.tls is None else options.tls.membership
     generates_key = options.command == "up"
     if mode in ("sendKeyFile", "sendX509") and not options.keyFile and not generates_key:

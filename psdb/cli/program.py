@@ -71,12 +71,15 @@ def run_server(options: argparse.Namespace, document: Document, command: list[st
     from psdb.launch.imports import importing_server
 
     with importing_server():
-        from psdb.launch import daemon, data_directory, first_user
+        from psdb.launch import daemon, data_directory, first_user, secured_mark
 
     if options.shutdown:
         return daemon.shut_down(Path(options.dbpath))
     if options.repair:
         return EXIT_CANNOT_OPEN if failures.run_tool(_repair_dbpath, options) else 0
+    if refusal := secured_mark.refusal(options):
+        sys.stderr.write(f"Error: {refusal}\n")
+        return EXIT_BAD_OPTIONS
     needs_user = options.command == "up" and options.auth and options.first_user is None
     if needs_user and not data_directory.has_data(Path(options.dbpath)):
         options.first_user = first_user.prompt()
@@ -135,7 +138,7 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
         return run_compat(options)
     if options.command == "initiate":
         return tools.initiate.initiate(
-            options.configdb, options.shards, options.router, options.timeout
+            options.configdb, options.shards, options.router, options.timeout, options.keyFile
         )
     if options.command == "scale":
         from psdb.launch.scaling import scale

@@ -54,6 +54,11 @@ def add_servers(commands: Any) -> None:
             default="",
             help="name of this server's replica set",
         )
+        member.add_argument(
+            "--markSecured",
+            action="store_true",
+            help="mark the data directory, so that no server starts on it without --auth",
+        )
         member.add_argument(f"--{name}", action="store_true", help=argparse.SUPPRESS)
         member.add_argument("--noClusterRole", action="store_true", help=argparse.SUPPRESS)
         # Like the previous flag, this one reports no role, but `addShard` still accepts the server.

@@ -130,6 +130,12 @@ def _add_initiate(commands: Any) -> None:
         metavar="SECONDS",
         help="time limit for the whole setup (default: %(default)g)",
     )
+    parser.add_argument(
+        "--keyFile",
+        metavar="FILE",
+        help="log in with the servers' key, and create the administrator that "
+        "MONGO_INITDB_ROOT_USERNAME and MONGO_INITDB_ROOT_PASSWORD name",
+    )
     add_tool_flags(parser)
 
 

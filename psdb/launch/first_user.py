@@ -84,5 +84,13 @@ async def ensure(run: AdminCommand, user: tuple[str, str] | None) -> None:
         await run(create_command(user))
 
 
+async def create_if_absent(run: AdminCommand, user: tuple[str, str]) -> bool:
+    """Create the administrator unless its name is taken, and return whether it was created."""
+    if (await run({"usersInfo": {"user": user[0], "db": "admin"}}))["users"]:
+        return False
+    await run(create_command(user))
+    return True
+
+
 def create_command(user: tuple[str, str]) -> Document:
     return {"createUser": user[0], "pwd": user[1], "roles": ["root"]}

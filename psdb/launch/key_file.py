@@ -24,7 +24,7 @@ _BASE64: Final = re.compile(r"[A-Za-z0-9+/=]*")
 _BARE_KEY: Final = re.compile(r"[A-Za-z0-9+/= \t\n]*")
 
 
-class KeyFileError(Exception):
+class KeyFileError(ValueError):
     """A key file is unreadable, accessible to other users, or malformed."""
 
 

@@ -28,6 +28,7 @@ from psdb.launch import (
     first_user,
     metrics,
     roster,
+    secured_mark,
 )
 from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
@@ -359,6 +360,8 @@ def _handle_signals(front: Node, output: RealLog, *, supervised: bool) -> asynci
 async def _start(servers: _Servers, options: argparse.Namespace) -> None:
     _remove_seed_marker(options, servers.nodes[0].world.disk)
     await servers.start()
+    if getattr(options, "markSecured", False):
+        secured_mark.write(servers.nodes[0].world.disk, options.dbpath)
     if options.command == "up":
         config = LocalChannel(servers.nodes[1].handle, lambda: 0)
         await first_user.ensure(partial(config.command, "admin"), options.first_user)

@@ -29,7 +29,7 @@ from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import AS_CLIENT, ClusterBootstrap
 from psdb.launch.fork_server import Child, ForkServer, Main
-from psdb.launch.key_file import KeyFileError, read_keys
+from psdb.launch.key_file import read_keys
 from psdb.launch.layout import HOST, Layout, Process, next_port
 from psdb.launch.ports import Ports
 from psdb.launch.setup_steps import BootstrapError
@@ -71,7 +71,7 @@ def supervise(
         layout = _prepare(options, shape, dbpath, ports)
     except (data_directory.DirectoryError, MongoError) as error:
         message, code = str(error), EXIT_CANNOT_OPEN
-    except (KeyFileError, TlsError, ValueError) as error:
+    except (TlsError, ValueError) as error:
         message, code = str(error), EXIT_BAD_OPTIONS
     except OSError as error:
         message, code = f"cannot write to {dbpath}: {error}", EXIT_FAILED

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
-import socket
 import ssl
 import sys
 from collections.abc import Callable
 from functools import partial
 
+from psdb.tools import raw_connection
 from psdb.tools.connecting import context
 from psdb_base.documents.values import Document
-from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.identifiers.addresses import PROBE_ADDRESS
-from psdb_wire.frames import FrameReader, build_op_msg, parse
 
 
 def ping(addresses: list[str], timeout_seconds: float, *, ready: bool = False) -> int:
@@ -59,24 +55,5 @@ def _check_ready(run: Callable[[Document], Document]) -> Document:
 def _command(
     address: str, timeout_seconds: float, tls: ssl.SSLContext | None, command: Document
 ) -> Document:
-    host, _, port = address.rpartition(":")
-    body = bson_codec.encode(command)
-    reader = FrameReader()
-    host = host.strip("[]")
-    source = (PROBE_ADDRESS, 0) if host == "127.0.0.1" and sys.platform == "linux" else None
-    with contextlib.ExitStack() as open_sockets:
-        connection = open_sockets.enter_context(
-            socket.create_connection((host, int(port)), timeout_seconds, source)
-        )
-        if tls is not None:
-            connection = open_sockets.enter_context(
-                tls.wrap_socket(connection, server_hostname=host)
-            )
-        connection.settimeout(timeout_seconds)
-        connection.sendall(build_op_msg(1, 0, body))
-        while True:
-            data = connection.recv(65536)
-            if not data:
-                raise OSError("the server closed the connection")
-            for raw in reader.feed(data):
-                return bson_codec.decode(parse(raw).body)
+    with raw_connection.connect(address, timeout_seconds, tls) as connection:
+        return raw_connection.run(connection, command)

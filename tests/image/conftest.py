@@ -19,7 +19,7 @@ TARGETS = {"psdb:slim": "slim", "psdb:latest": "full"}
 
 @pytest.fixture(scope="session")
 def project_of(tmp_path_factory):
-    """A function that returns the project of a Compose file, as a context manager."""
+    """A function that returns the project of Compose files, as a context manager."""
     if has_docker():
         for tag, target in TARGETS.items():
             subprocess.run(
@@ -30,7 +30,7 @@ def project_of(tmp_path_factory):
     if problem := why_not() or ", ".join(missing):
         pytest.fail(f"there is no Docker engine, and its substitute is unavailable: {problem}")
     images = {tag: stand_in.build(target) for tag, target in TARGETS.items()}
-    return lambda file: NamespaceProject(file, tmp_path_factory.mktemp("project"), images)
+    return lambda *files: NamespaceProject(files, tmp_path_factory.mktemp("project"), images)
 
 
 @pytest.fixture(params=TARGETS)

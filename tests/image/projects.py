@@ -41,10 +41,11 @@ def has_docker():
 
 
 class DockerProject(ExitStack):
-    def __init__(self, file):
+    def __init__(self, *files):
         super().__init__()
         name = f"psdb-test-{os.getpid()}"
-        self._compose = ["docker", "compose", "--project-name", name, "--file", file]
+        self._compose = ["docker", "compose", "--project-name", name]
+        self._compose += [f"--file={file}" for file in files]
         self.callback(subprocess.run, [*self._compose, "down", "--volumes"])
 
     def up(self):
@@ -89,6 +90,7 @@ class _Container(Service):
                 volume.parent.mkdir(exist_ok=True)
                 subprocess.run(["cp", "--archive", f"{lower}{path}", volume], check=True)
         pairs = (volume.split(":")[:2] for volume in self.spec.get("volumes", ()))
+        mounts |= self.shared_volumes()
         return mounts | {target: source for source, target in pairs if source.startswith("/")}
 
     def launcher(self):
@@ -120,7 +122,7 @@ class _Container(Service):
             added = "".join(f",+{name.lower()}" for name in self.spec["cap_add"])
             flags += [f"--bounding-set=-all{added}", "--inh-caps=-all"]
         variables = [*self._image["Env"], "HOME=/root"]
-        variables += [f"{key}={value}" for key, value in self.spec.get("environment", {}).items()]
+        variables += [f"{key}={value}" for key, value in self.variables.items()]
         return ["/usr/bin/setpriv", *flags, "/usr/bin/env", "-i", *variables, *command]
 
     def start(self):
@@ -185,16 +187,22 @@ class _ImageNetwork(Network):
 
 
 class NamespaceProject(ExitStack):
-    """Has the methods of `DockerProject`. It ignores `ports` and `depends_on`."""
+    """Has the methods of `DockerProject`. It ignores `ports`, and most of `depends_on`."""
 
-    def __init__(self, file, directory, images):
+    def __init__(self, files, directory, images):
         super().__init__()
-        self.network = self.enter_context(_ImageNetwork(directory, read_compose(file), images))
+        self.network = self.enter_context(_ImageNetwork(directory, read_compose(*files), images))
+        self.network.shell = dict(os.environ)
 
     def up(self):
+        one_offs = self.network.one_offs()
+        for service in one_offs:
+            if "depends_on" not in service.spec:
+                service.run()
         self.start()
-        for service in self.network.one_offs():
-            service.run()
+        for service in one_offs:
+            if "depends_on" in service.spec:
+                service.run()
         for service in self.network.daemons():
             service.wait_healthy(180)
 

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 from packaging.requirements import Requirement
 
-from image.projects import evaluate, output
+from image.projects import LOGIN, attempt, evaluate, output
 from support.sources import ROOT
 
 pytestmark = pytest.mark.timeout(1800)
@@ -40,6 +40,18 @@ def test_the_cluster_of_compose_yaml_survives_a_crash_and_a_restart(project_of):
         assert evaluate(project, "router2", "db.c.countDocuments()") == "200"
         status = output(project.inside("router1", "psdb", "status", "--check"))
         assert re.findall(r"  (router\d):27017 +up", status) == ["router1", "router2"]
+
+
+def test_the_secured_cluster_uses_its_generated_key(project_of, monkeypatch):
+    monkeypatch.setenv("MONGO_INITDB_ROOT_PASSWORD", "top")
+    with project_of(ROOT / "compose.yaml", ROOT / "compose.auth.yaml") as project:
+        project.up()
+        evaluate(project, "router1", "db.c.insertOne({})", *LOGIN, "admin")
+        assert project.stop() == {0}
+        project.up()
+        assert evaluate(project, "router2", "db.c.countDocuments()", *LOGIN, "admin") == "1"
+        refused = attempt(project.inside("router2", "mongosh", "admin", "--eval", "db.c.findOne()"))
+        assert "requires authentication" in refused.stderr
 
 
 def test_the_guide_shrinks_the_cluster_and_a_restart_leaves_it_so(project_of):

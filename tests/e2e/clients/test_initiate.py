@@ -156,3 +156,37 @@ def test_a_new_set_beside_a_protected_catalog_is_initiated_as_advised(tmp_path):
         assert (code, "with only its --shard" in said) == (1, True), said
         good("initiate", *shard)
         good("initiate", *config, *shard)
+
+
+@pytest.mark.workload
+def test_a_key_file_secures_a_set_beside_other_users(tmp_path, monkeypatch, capsys):
+    key, other = tmp_path / "key", tmp_path / "other"
+    for path in (key, other):
+        write_key(path, os.urandom)
+    flags = ["shardsvr", "--replSet", "a", "--dbpath", str(tmp_path / "a"), "--keyFile", str(key)]
+    with Server([*flags, "--auth", "--markSecured"], tmp_path / "a") as server:
+        command = ["initiate", "--shard", f"a/127.0.0.1:{server.port}", "--keyFile"]
+        assert main([*command, str(other), "--timeout", "1"]) == 1
+        assert main([*command, str(key), "--username", "ada", "--password", "x"]) == 1
+        assert main([*command, str(tmp_path / "missing")]) == 1
+        errors = capsys.readouterr().err.splitlines()
+        for error, text in zip(errors, ("timed out", "omit the user", "cannot use"), strict=True):
+            assert text in error
+        for name, password, outcome in (
+            ("ada", "first", "was created"),
+            ("bob", "second", "was created"),
+            ("ada", "first", "already exists"),
+            ("ada", "third", "exists with another password"),
+        ):
+            monkeypatch.setenv("MONGO_INITDB_ROOT_USERNAME", name)
+            monkeypatch.setenv("MONGO_INITDB_ROOT_PASSWORD", password)
+            assert main([*command, str(key)]) == 0
+            assert f"the user {name} {outcome}" in capsys.readouterr().out
+        with MongoClient(server.uri, username="ada", password="first") as client:
+            assert sorted(client.admin.system.users.distinct("user")) == ["ada", "bob"]
+    for more in ([], ["--transitionToAuth"], ["--noauth"]):
+        code, *output = psdb(*flags, *more)
+        assert code == 2
+        assert f"`rm {tmp_path}/a/auth.required`" in "".join(output)
+    good("repair", "--dbpath", str(tmp_path / "a"))
+    assert (tmp_path / "a/auth.required").exists()

@@ -9,6 +9,8 @@ services by address. Requires root and `ip`.
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -46,12 +48,31 @@ def ip(*arguments: str, inside: str | None = None) -> None:
 
 
 def read_compose(*files: Path) -> dict[str, dict[str, Any]]:
-    """Return the services of one compose file or of several laid over each other."""
+    """Return the services of one compose file or of several laid over each other.
+
+    As in Compose, a later file adds to a service's volumes and dependencies.
+    """
     services: dict[str, dict[str, Any]] = {}
     for file in files:
         for name, spec in yaml.safe_load(file.read_text())["services"].items():
-            services[name] = services.get(name, {}) | spec
+            earlier = services.get(name, {})
+            merged = services[name] = earlier | spec
+            if "volumes" in earlier and "volumes" in spec:
+                merged["volumes"] = earlier["volumes"] + spec["volumes"]
+            if "depends_on" in earlier and "depends_on" in spec:
+                merged["depends_on"] = earlier["depends_on"] | spec["depends_on"]
     return services
+
+
+def interpolate(text: str, variables: dict[str, str]) -> str:
+    """Replace `${NAME:-default}` and `${NAME:?message}` as Compose does."""
+
+    def value(match: re.Match[str]) -> str:
+        name, kind, rest = match.groups()
+        assert variables.get(name) or kind == "-", f"{name}: {rest}"
+        return variables.get(name) or rest
+
+    return re.sub(r"\$\{(\w+):([-?])([^}]*)}", value, text)
 
 
 class Service:
@@ -94,6 +115,8 @@ class Service:
     def inside(self, command: list[str]) -> list[str]:
         """Return the command line that runs a command as in the service's container."""
         script = 'mount --bind "$0" /data/db && hostname "$1" && shift && exec "$@"'
+        for target, source in self.shared_volumes().items():
+            script = shlex.join(["mount", "--mkdir", "--bind", str(source), target]) + f"; {script}"
         return [
             "ip",
             "netns",
@@ -109,6 +132,23 @@ class Service:
             self.hostname,
             *command,
         ]
+
+    def shared_volumes(self) -> dict[str, Path]:
+        """Return the directories of the named volumes other than the data's, by mount point."""
+        found = {}
+        for volume in self.spec.get("volumes", ()):
+            name, target = volume.split(":")[:2]
+            if not name.startswith("/") and not target.startswith("/data/"):
+                found[target] = self.network.directory / "volumes" / name
+                found[target].mkdir(parents=True, exist_ok=True)
+        return found
+
+    @property
+    def variables(self) -> dict[str, str]:
+        declared = self.spec.get("environment", {})
+        if isinstance(declared, list):
+            declared = dict(item.split("=", 1) for item in declared)
+        return {name: interpolate(str(text), self.network.shell) for name, text in declared.items()}
 
     @property
     def hostname(self) -> str:
@@ -126,11 +166,8 @@ class Service:
 
     @property
     def _environment(self) -> dict[str, str]:
-        declared = self.spec.get("environment", {})
-        if isinstance(declared, list):
-            declared = dict(item.split("=", 1) for item in declared)
         path = f"{Path(sys.executable).parent}:/usr/sbin:/usr/bin:/sbin:/bin"
-        return {"PATH": path, "HOME": "/data", **{k: str(v) for k, v in declared.items()}}
+        return {"PATH": path, "HOME": "/data", **self.variables}
 
     def start(self) -> None:
         """Run the service's command."""
@@ -221,6 +258,7 @@ class Network:
 
     def __init__(self, directory: Path, services: dict[str, dict[str, Any]]) -> None:
         self.directory = directory
+        self.shell: dict[str, str] = {}  # the environment of `docker compose`
         self.number = os.getpid() % 250
         self.prefix = f"10.213.{self.number}"
         self.name = f"psdb{os.getpid()}"

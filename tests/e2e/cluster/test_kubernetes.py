@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import os
+import shutil
+import subprocess
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 import yaml
 from pymongo import MongoClient
+from pymongo.errors import OperationFailure
 
 from e2e.cluster.namespaces import ROOT, Network, why_not
 from psdb.cli import options
+from psdb.launch.key_file import write_key
 
 pytestmark = pytest.mark.workload
 
@@ -22,15 +27,15 @@ def manifests() -> list[dict[str, Any]]:
     return list(yaml.safe_load_all(MANIFEST.read_text()))
 
 
-def pods() -> dict[str, dict[str, Any]]:
+def pods(objects: list[dict[str, Any]] | None = None) -> dict[str, dict[str, Any]]:
     """Return the pods as Compose services, keyed by host name."""
     found = {}
-    for one in manifests():
+    for one in objects or manifests():
         if "template" not in one["spec"]:
             continue
         name, spec = one["metadata"]["name"], one["spec"]
         (container,) = spec["template"]["spec"]["containers"]
-        service: dict[str, Any] = {"command": container["command"]}
+        service: dict[str, Any] = {"command": container["command"] + container.get("args", [])}
         if one["kind"] == "Job":
             found[name] = {**service, "restart": "no"}
             continue
@@ -112,3 +117,41 @@ def test_a_member_is_not_restarted_while_it_reads_its_data() -> None:
         probe = container["startupProbe"]
         assert probe["exec"] == container["livenessProbe"]["exec"]
         assert probe["periodSeconds"] * probe["failureThreshold"] >= 24 * 3600
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.long
+@pytest.mark.changes_network
+def test_the_secured_overlay_requires_a_login(tmp_path: Any) -> None:
+    if reason := NOT_HERE or (shutil.which("kubectl") is None and "needs kubectl"):
+        pytest.skip(reason)
+    overlay = subprocess.check_output(
+        ["kubectl", "kustomize", ROOT / "examples/kubernetes-secured"]
+    )
+    objects = list(yaml.safe_load_all(overlay))
+    services = {
+        name: spec | {"volumes": ["secret:/run/secret", "key:/run/psdb"]}
+        for name, spec in pods(objects).items()
+    }
+    (job,) = (one["spec"]["template"]["spec"] for one in objects if one["kind"] == "Job")
+    secret = {"username": "ada", "password": "top"}
+    services["psdb-initiate"]["environment"] = {
+        one["name"]: secret[one["valueFrom"]["secretKeyRef"]["key"]]
+        for one in job["containers"][0]["env"]
+    }
+    with Network(tmp_path, services) as network:
+        first = network["psdb-initiate"]
+        write_key(key := first.shared_volumes()["/run/secret"] / "key", os.urandom)
+        key.chmod(0o644)
+        subprocess.run(first.inside(job["initContainers"][0]["command"]), check=True)
+        for service in network.daemons():
+            service.start()
+        first.run()
+        for service in network.daemons():
+            service.wait_healthy()
+        with MongoClient(network["psdb-routers"].address, **secret) as client:
+            client.shop.orders.insert_one({})
+        for name, port in (("psdb-routers", 27017), ("psdb-a-0.psdb-a", 27018)):
+            client = MongoClient(network[name].address, port, directConnection=True)
+            with client, pytest.raises(OperationFailure, match="requires authentication"):
+                client.shop.orders.find_one()
