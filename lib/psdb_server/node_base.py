@@ -68,6 +68,7 @@ class NodeBase:
         request_stop: Stops the process. None if the node is embedded in another program.
         rotate_log: Starts a new log file. None if the node is embedded.
         next_rejection_log: The earliest time to log another failed server authentication.
+        failed_import: Why a request could not import a module, if one could not.
         services: The background tasks that end as soon as the node stops serving.
 
     """
@@ -118,6 +119,7 @@ class NodeBase:
         self.before_change: Callable[[Name], None] | None = None
         """Receives the user of each authorized request that changes files. It may refuse that."""
         self.stopping = False
+        self.failed_import = ""
         security: Document = options.get("security", {})
         self.enforces_auth: bool = security.get("authorization") == "enabled"
         self.localhost_exception = LocalhostException(self.parameters)

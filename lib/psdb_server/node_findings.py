@@ -38,6 +38,9 @@ def of_server(node: NodeBase, host: str) -> Iterator[Finding]:
         cause = f"a fail point injects faults: {', '.join(names)}"
         command = "; ".join(admin_command(configureFailPoint=name, mode="off") for name in names)
         yield Finding(Kind.FAIL_POINT, host, cause, "Turn it off", command=command, run_on=host)
+    if node.failed_import:
+        cause = f"requests fail, because its installation has changed: {node.failed_import}"
+        yield Finding(Kind.NEEDS_RESTART, host, cause, "Restart the server")
     yield from of_temporary_space(node, host)
     yield from _of_waits(node, host)
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from psdb_base import optional
+from psdb_world.installation import worker_program
 from psdb_world.platforms import system
 from psdb_world.ports import ScriptSlot
 from psdb_world.worker import Worker
@@ -87,7 +88,7 @@ class Slot:
         engine = find_spec("quickjs")
         packages = Path(engine.origin).parents[1].absolute() if engine and engine.origin else ""
         self._process = process = subprocess.Popen(  # noqa: S603 -- our own program
-            [sys.executable, "-I", _PROGRAM, str(heap_bytes), packages],
+            [sys.executable, "-I", worker_program(_PROGRAM), str(heap_bytes), packages],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

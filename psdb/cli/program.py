@@ -93,11 +93,11 @@ def run_server(options: argparse.Namespace, document: Document, command: list[st
         return EXIT_BAD_OPTIONS
     with daemon.managed(options, command) as report_ready:
         if shape is not None and has_children:
-            with importing_server():
+            with importing_server(keeps_code=True):
                 from psdb.launch.supervisor import supervise
 
             return supervise(options, shape, main, on_ready=report_ready)
-        with importing_server():
+        with importing_server(keeps_code=True):
             from psdb.launch.serve import serve
 
         return serve(options, document, on_ready=report_ready)

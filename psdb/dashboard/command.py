@@ -15,6 +15,7 @@ from psdb.dashboard.sessions import Sessions
 from psdb.dashboard.web import WebServer
 from psdb.tools.connecting import arguments, direct_client
 from psdb_base.documents.values import Document
+from psdb_world.installation import keeping_code
 from psdb_world.platforms import system
 from psdb_world.real import real_world
 from psdb_world.supervision import lifeline
@@ -27,12 +28,13 @@ _PORTS_TRIED: Final = 20
 
 def run(options: argparse.Namespace) -> int:
     """Serve the dashboard until SIGINT or SIGTERM; return the exit code."""
-    sessions = Sessions(
-        list(options.addresses),
-        _anonymous_options(options),
-        real_world().secrets,
-        may_write=options.allowWrites,
-    )
+    with keeping_code():
+        sessions = Sessions(
+            list(options.addresses),
+            _anonymous_options(options),
+            real_world().secrets,
+            may_write=options.allowWrites,
+        )
     try:
         server = _listen(options, sessions)
     except ValueError as error:

@@ -26,7 +26,7 @@ def main(directory: Path, version: str, flags: list[str]) -> int:
         return EXIT_FAILED
     try:
         (runtime / ENDPOINT).unlink(missing_ok=True)  # left by a server that was killed
-        with importing_server():
+        with importing_server(keeps_code=True):
             from psdb.embedded.server import run
 
         code = run(directory, runtime, held, version, flags)

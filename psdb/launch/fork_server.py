@@ -309,7 +309,7 @@ def _preload(roles: list[str]) -> None:
         wanted += _MODULES.get(role, ())
     if all(name in sys.modules for name in wanted):
         return
-    with importing_server():
+    with importing_server(keeps_code=True):
         for name in wanted:
             with contextlib.suppress(ImportError):  # reported where the module is used
                 _load_commands(importlib.import_module(name))

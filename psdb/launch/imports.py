@@ -5,11 +5,12 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from importlib.machinery import BuiltinImporter, ModuleSpec, SourceFileLoader
 from typing import Final
 
 from psdb_world import collector
+from psdb_world.installation import keeping_code
 
 _UNUSED: Final = ("better_exceptions", "rich", "twisted")
 """structlog imports these if they are installed, for renderers that PSDB does not use."""
@@ -37,14 +38,17 @@ class SourceFinder:
 
 
 @contextmanager
-def importing_server() -> Iterator[None]:
-    """Speed up the imports of a process that is about to become a server."""
+def importing_server(*, keeps_code: bool = False) -> Iterator[None]:
+    """Speed up the imports of a process that is about to become a server.
+
+    `keeps_code` fixes the process's version meanwhile, and belongs to its longest imports.
+    """
     if SourceFinder not in sys.meta_path:  # after any hooks, which must still see each import
         sys.meta_path.insert(sys.meta_path.index(BuiltinImporter), SourceFinder)
     hidden = [name for name in _UNUSED if name not in sys.modules]
     sys.modules.update(dict.fromkeys(hidden))  # type: ignore[arg-type]
     try:
-        with collector.permanent():
+        with keeping_code() if keeps_code else nullcontext(), collector.permanent():
             yield
     finally:
         for name in hidden:

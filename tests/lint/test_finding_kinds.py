@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 from e2e.clients import test_remedies as with_processes
+from e2e.hosting.test_replaced_package import test_a_replaced_library_needs_a_restart as restart
 from psdb_server.diagnostics.findings import Kind
 from sim.hosts import test_remedies as simulated
 
@@ -14,7 +15,7 @@ ROOT = Path(__file__).parents[2]
 
 def test_every_kind_has_a_test_of_its_remedy():
     names = vars(with_processes) | vars(simulated)
-    tests = [test for name, test in names.items() if name.startswith("test_")]
+    tests = [restart, *(test for name, test in names.items() if name.startswith("test_"))]
     assert {kind for test in tests for kind in test.kinds} == set(Kind)
 
 

@@ -206,6 +206,7 @@ def _serve(descriptor: int) -> None:
     from psdb.cli import main
     from psdb.launch.fork_server import ForkLoop
     from psdb_world import collector
+    from psdb_world.installation import keeping_code
 
     class TestForkLoop(ForkLoop):
         def set_up_child(self, request: dict[str, Any]) -> None:
@@ -224,7 +225,7 @@ def _serve(descriptor: int) -> None:
 
     os.chdir(ROOT)
     sys.stdout.reconfigure(line_buffering=True)
-    with collector.paused():
+    with keeping_code(), collector.paused():
         for module in modules():  # includes the modules that servers import on first use
             if not module.startswith(_NOT_PRELOADED) and not module.endswith("__main__"):
                 try:

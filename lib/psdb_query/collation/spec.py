@@ -203,7 +203,9 @@ def _library() -> Any:
     """Select the implementation. ICU is not imported until a collation needs it."""
     if not optional.absence("icu"):
         try:
-            return importlib.import_module("psdb_query.collation.icu_keys")
+            importlib.import_module("icu")
         except ImportError as error:  # as after an upgrade of the system's ICU
             warnings.warn(f"{error}: {optional.PACKAGES['icu'].notice}", stacklevel=1)
+        else:
+            return importlib.import_module("psdb_query.collation.icu_keys")
     return importlib.import_module("psdb_query.collation.fallback_keys")

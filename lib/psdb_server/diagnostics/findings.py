@@ -59,6 +59,7 @@ class Kind(StrEnum):
     LOST_DELAY = "lostDelay"
     LOST_VOTERS = "lostVoters"
     MISPLACED_DIRECTORY = "misplacedDirectory"
+    NEEDS_RESTART = "needsRestart"
     NEEDS_SYNC = "needsSync"
     NOT_INITIATED = "notInitiated"
     NO_COMMIT = "noCommit"

@@ -268,6 +268,8 @@ class CommandNode(NodeBase):
         Unexpected exceptions are logged with a traceback. `injected` marks an error from a fail
         point: an injected shutdown error omits `topologyVersion`, since the topology is unchanged.
         """
+        if isinstance(error, ImportError):
+            self.failed_import = str(error)
         if not isinstance(error, MongoError | RecursionError):
             self.log.error(
                 23000,

@@ -193,6 +193,9 @@ def error_document(error: BaseException) -> Document:
         return document
     if isinstance(error, RecursionError):
         return error_document(MongoError(Code.OVERFLOW, "Exceeded depth limit"))
+    if isinstance(error, ImportError):
+        message = f"The server needs a restart, because its installation has changed: {error}"
+        return error_document(MongoError(Code.INTERNAL_ERROR, message))
     return {
         "ok": 0.0,
         "errmsg": f"Internal error: {type(error).__name__}",

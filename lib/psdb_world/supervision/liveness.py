@@ -141,7 +141,7 @@ class _StandbyLinks:
                 self._standby.pulse()
                 self._refill(messages)
                 self._open_missing(self._standby, messages)
-        except OSError:
+        except (ImportError, OSError):  # ImportError: its program was replaced
             self.close()
             self._restart_at = time.monotonic() + STALL_SECONDS_MAX
 

@@ -19,6 +19,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from psdb_world.installation import worker_program
 from psdb_world.platforms import system
 
 _PROGRAM: Final = str(Path(__file__).parents[1] / "standby_worker")
@@ -61,10 +62,11 @@ class Standby:
     """The server's handle on its standby process. Raises OSError if that cannot start."""
 
     def __init__(self, stall_seconds_max: float) -> None:
+        program = worker_program(_PROGRAM)
         self._control, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
             self._process = subprocess.Popen(  # noqa: S603 -- our own program
-                [sys.executable, "-I", "-S", _PROGRAM, str(os.getpid()), str(stall_seconds_max)],
+                [sys.executable, "-I", "-S", program, str(os.getpid()), str(stall_seconds_max)],
                 stdin=theirs.fileno(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
