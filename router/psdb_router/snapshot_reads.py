@@ -31,8 +31,8 @@ class SnapshotTime:
 def may_retry(request: Request, error: MongoError) -> bool:
     """Return whether a snapshot read may start again at a later time, since its client chose none.
 
-    A shard cannot read before its latest migration, or before its first snapshot read, from which
-    it keeps old versions. Its error carries its cluster time, so the next choice is later.
+    A shard refuses a time before its latest migration, or before its first snapshot read, from
+    which it keeps old versions. Its error carries its cluster time, so the next choice is later.
     """
     if error.code not in SNAPSHOT_CODES:
         return False
@@ -42,6 +42,14 @@ def may_retry(request: Request, error: MongoError) -> bool:
     if op.snapshot is None:  # a shard ran all of it, and may have written
         return not any(row_of(stage).writes for stage in request.body.get("pipeline", ()))
     return not op.has_effect
+
+
+def fixed_time(request: Request) -> Timestamp | None:
+    """Return the time that the client has chosen for a snapshot read that writes nothing."""
+    time: Timestamp | None = request.generic.read_concern.get("atClusterTime")
+    if time is None or request.op.transaction or request.command.changes_files(request.body):
+        return None
+    return time
 
 
 def pin_snapshot_time(request: Request, clock: HybridClock) -> Document:

@@ -87,13 +87,17 @@ class RoutingMetadata:
         database: The expected database version, or None to skip the check.
         ranges: The key ranges that a statement is restricted to, or None for all. The router's
             multi-writes use this.
+        is_past: `ranges` are those that the shard owned at the time of a snapshot read, and may
+            have left it since.
         sources: The expected versions of other namespaces that the request reads.
         attempt: `{of, id}`: a session's statement and the id of this attempt to run it.
         upserted: The document to insert if nothing matches. The router builds it, because it needs
             the shard key to choose the shard.
     """
 
-    __slots__ = ("_elements", "attempt", "database", "ranges", "shard", "sources", "upserted")
+    __slots__ = (
+        "_elements", "attempt", "database", "is_past", "ranges", "shard", "sources", "upserted",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -103,7 +107,10 @@ class RoutingMetadata:
         sources: list[Any] | None = None,
         attempt: Document | None = None,
         upserted: Document | None = None,
+        *,
+        is_past: bool = False,
     ) -> None:
+        self.is_past = is_past
         self.upserted = upserted
         self.attempt = attempt
         self.shard = shard
@@ -127,7 +134,8 @@ class RoutingMetadata:
         if self.database is not None:
             document["databaseVersion"] = self.database
         if self.ranges is not None:
-            document["$shardRanges"] = self.ranges
+            # An earlier release refuses the new name, instead of hiding the ranges that have left.
+            document["$pastRanges" if self.is_past else "$shardRanges"] = self.ranges
         if self.sources is not None:
             document["$namespaceVersions"] = self.sources
         if self.attempt is not None:

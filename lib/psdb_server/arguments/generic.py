@@ -34,6 +34,7 @@ GENERIC_FIELDS: Final = frozenset(
         "$db",
         "$execution",
         "$namespaceVersions",
+        "$pastRanges",
         "$queryOptions",
         "$readPreference",
         "$replData",
@@ -159,10 +160,11 @@ def _routed(body: Document) -> RoutingMetadata:
     return RoutingMetadata(
         None if version is None else ShardVersion.parse(version),
         None if database is None else CHECKS["object"](database, "databaseVersion"),
-        body.get("$shardRanges"),
+        body.get("$pastRanges", body.get("$shardRanges")),
         body.get("$namespaceVersions"),
         body.get("$attempt"),
         body.get("$upserted"),
+        is_past="$pastRanges" in body,
     )
 
 
@@ -379,6 +381,7 @@ _PARSERS: Final = {
     "$clusterTime": _cluster_time,
     "$execution": _internal_field("$execution"),
     "$namespaceVersions": _internal_field("$namespaceVersions", versions=True),
+    "$pastRanges": _internal_field("$pastRanges"),
     "$readPreference": _read_preference,
     "$shardRanges": _internal_field("$shardRanges"),
     "$upserted": _internal_field("$upserted"),

@@ -12,12 +12,14 @@ class Attempt:
     Attributes:
         used: The cached placements that it has looked up, by database and collection name.
         loaded: The names whose placement the config server has reported during the whole request.
+        past: The placements that take the place of the cached ones, for a snapshot read.
         is_confirmed: It has sent a request whose receiver checks the placement.
     """
 
-    __slots__ = ("is_confirmed", "loaded", "outer", "used")
+    __slots__ = ("is_confirmed", "loaded", "outer", "past", "used")
 
-    def __init__(self, outer: Attempt | None) -> None:
+    def __init__(self, outer: Attempt | None, past: dict[str, Any]) -> None:
+        self.past = past
         self.outer = outer
         self.used: dict[tuple[str, str], Any] = {}
         self.loaded: set[tuple[str, str]] = set() if outer is None else outer.loaded
@@ -25,6 +27,11 @@ class Attempt:
 
 
 ATTEMPT: Final[ContextVar[Attempt | None]] = ContextVar("ATTEMPT", default=None)
+
+
+def past_placement(ns: str) -> Any:
+    attempt = ATTEMPT.get()
+    return attempt and attempt.past.get(ns)
 
 
 def note_use(db: str, name: str, placement: Any) -> None:

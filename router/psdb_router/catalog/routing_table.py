@@ -20,7 +20,7 @@ from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.identifiers.namespaces import check_database_name
 from psdb_base.sharding.shard_versions import CONFIG_SHARD, UNSHARDED, RoutingMetadata
 from psdb_router import any_shard
-from psdb_router.catalog.attempts import note_use
+from psdb_router.catalog.attempts import note_use, past_placement
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.config_servers import ConfigServers, operation_time
 from psdb_server.auth.client_login import unconfirmed
@@ -315,7 +315,9 @@ class RoutingTable:
         """Return a collection's cached placement, or None if it is not cached."""
         if db in CONFIG_DATABASES:
             return self._config_target
-        if (placement := self._known.get(f"{db}.{name}")) is not None:
+        ns = f"{db}.{name}"
+        placement: Target | ChunkMap | None = past_placement(ns) or self._known.get(ns)
+        if placement is not None:
             note_use(db, name, placement)
         return placement
 

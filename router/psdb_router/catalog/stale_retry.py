@@ -12,37 +12,56 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
+from bson.timestamp import Timestamp
+
 from psdb_base.errors import Code, MongoError, is_interruption, without_traceback
 from psdb_router.catalog.attempts import ATTEMPT, Attempt, note_confirmed
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.past_placements import placement_at
 from psdb_router.catalog.routing_table import REROUTE_CODES, RoutingTable
+from psdb_server.dispatch.error_labels import SNAPSHOT_CODES
 
 T = TypeVar("T")
 ATTEMPTS_MAX: Final = 20
 
 
-async def retry_on_stale(routing: RoutingTable, ns: str, work: Callable[[], Awaitable[T]]) -> T:
+async def retry_on_stale(
+    routing: RoutingTable, ns: str, work: Callable[[], Awaitable[T]], at: Timestamp | None = None
+) -> T:
     """Run `work`; on a stale-routing error, invalidate the cached placement and run it again.
 
     Each call of `work` must look up the placement of `ns` itself, and then either start over or
     continue with the remainder: a shard does not execute a request that it rejects as stale.
+    If `work` only reads, at the fixed time `at`, and a shard refuses that, the next attempt gets
+    the placement of that time.
 
     Raises any other error at once, and the stale-routing error after `ATTEMPTS_MAX` attempts.
     """
-    attempt = 0
+    attempt, past = 0, dict[str, ChunkMap]()
     while True:
         try:
-            return await _confirmed(routing, work)
+            return await _confirmed(routing, work, past)
         except MongoError as error:
             attempt += 1
-            if not routing.invalidate_for(error, ns) or attempt == ATTEMPTS_MAX:
+            if attempt == ATTEMPTS_MAX:
                 raise
+            if routing.invalidate_for(error, ns):
+                past = {}
+            elif at is None or past or error.code not in SNAPSHOT_CODES:
+                raise
+            elif (placement := await placement_at(routing, ns, at)) is None:
+                raise
+            else:
+                past = {ns: placement}
             without_traceback(error)
         await asyncio.sleep(0.001 * (attempt - 1) ** 2)
 
 
-async def _confirmed(routing: RoutingTable, work: Callable[[], Awaitable[T]]) -> T:
+async def _confirmed(
+    routing: RoutingTable, work: Callable[[], Awaitable[T]], past: dict[str, ChunkMap]
+) -> T:
     outer = ATTEMPT.get()
-    ATTEMPT.set(attempt := Attempt(outer))
+    ATTEMPT.set(attempt := Attempt(outer, past))
     try:
         result = await work()
     except MongoError as error:

@@ -39,7 +39,7 @@ from psdb_server.arguments.namespaces import BUCKETS, reads_statistics, series_n
 from psdb_server.auth.targets import placed_as
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.command import Command, Handler, Request
-from psdb_server.dispatch.error_labels import STALE_CODES, after_effect
+from psdb_server.dispatch.error_labels import SNAPSHOT_CODES, STALE_CODES, after_effect
 from psdb_server.peers.messages import NOT_OK, STATEMENT_FIELDS
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT, CHECKSUM_PRESENT, MORE_TO_COME, Message, append_fields
@@ -123,7 +123,8 @@ async def _answer(request: Request[Router], route: Route, number: int = 1) -> An
     router, attempt = request.node, partial(_attempt, request, route, name)
     try:
         try:
-            reply = await retry_on_stale(router.routing, f"{request.db}.{name}", attempt)
+            at = snapshot_reads.fixed_time(request)
+            reply = await retry_on_stale(router.routing, f"{request.db}.{name}", attempt, at)
         except MongoError as error:
             if error.code != Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD:
                 raise
@@ -182,7 +183,11 @@ async def _route(request: Request[Router], route: Route, name: str) -> Any:
         return reply
     if reply[25:37] == NOT_OK:
         error = error_of(bson_codec.decode(reply[BODY_AT:]))
-        is_retried = error.code in REROUTE_CODES or snapshot_reads.may_retry(request, error)
+        is_retried = (
+            error.code in REROUTE_CODES
+            or snapshot_reads.may_retry(request, error)
+            or (error.code in SNAPSHOT_CODES and snapshot_reads.fixed_time(request))
+        )
         if is_retried or (route.batch_write and fails_statements(request, error)):
             raise error
     elif route.batch_write and has_unfinished(reply):

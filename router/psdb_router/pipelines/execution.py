@@ -8,7 +8,7 @@ never route requests.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
 
@@ -53,6 +53,7 @@ from psdb_router.pipelines.shard_batches import (
     statistics_of,
 )
 from psdb_router.pipelines.shard_joins import ShardJoin
+from psdb_router.reads.batches import snapshot_time
 from psdb_router.reads.collection_options import options_of
 from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
 from psdb_router.writes.sharded_writes import ShardedWriter
@@ -347,7 +348,7 @@ class RouterForeign:
                 del command["fromRouter"]
             return await explained_orders(ports.passthrough, db, command, targets)
 
-        return await retry_on_stale(ports.routing, f"{db}.{name}", attempt)
+        return await _retried(ports, db, name, attempt)
 
     def _filtering(self, spec: Document, context: CompileContext) -> Pipeline:
         return compile_pipeline(
@@ -451,7 +452,15 @@ async def _open_anywhere(
             command.update(ACCEPTS_FRAGMENTS)  # the results of a view do not show its work
         return await _open_on(ports, placement, shards, db, command, work)
 
-    return await retry_on_stale(ports.routing, f"{db}.{name}", attempt)
+    return await _retried(ports, db, name, attempt)
+
+
+def _retried(
+    ports: RouterPorts, db: str, name: str, attempt: Callable[[], Awaitable[T]]
+) -> Awaitable[T]:
+    """Repeat the opening of a subquery until its routing is right."""
+    at = snapshot_time(ports.op)
+    return retry_on_stale(ports.routing, f"{db}.{name}", attempt, at)
 
 
 async def _targets(
@@ -537,7 +546,7 @@ async def _run_split(
             ports, body, placement, shards, split_for(placement, compiled), run
         )
 
-    async for batch in await retry_on_stale(ports.routing, f"{db}.{name}", attempt):
+    async for batch in await _retried(ports, db, name, attempt):
         yield batch
 
 

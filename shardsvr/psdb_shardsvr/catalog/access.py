@@ -152,7 +152,8 @@ class CollectionAccess:
         if op.acquisition is not None:
             op.acquisition.include(collection.ns)
         if op.snapshot is not None:
-            self._snapshots.check_ownership(collection, op.snapshot, _moved_data_code(op))
+            if op.acquisition is None or op.acquisition.past_ns != collection.ns:
+                self._snapshots.check_ownership(collection, op.snapshot, _moved_data_code(op))
             state: State = op.snapshot.state(collection)
             return state
         if not op.committed or collection.virtual:

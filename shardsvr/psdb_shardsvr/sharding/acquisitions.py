@@ -36,6 +36,7 @@ from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.critical_sections import Use
+from psdb_shardsvr.sharding.placement_history import check_former_owner
 from psdb_shardsvr.sharding.scope import Attempts, Scope
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
@@ -49,12 +50,16 @@ class Acquisition:
 
     A change that leaves their documents here does not concern it. For example, it continues to read
     a collection that has been sharded, until a range deletion begins.
+
+    Attributes:
+        past_ns: The collection of which a snapshot read has been given this shard's former ranges.
     """
 
     def __init__(self, state: ShardingState, storage: Storage) -> None:
         self._state = state
         self._storage = storage
         self._at = storage.engine.state.last_at
+        self.past_ns = ""
         self._held: dict[str, tuple[Any, RoutingMetadata]] = {}
 
     def hold(self, ns: str, routed: RoutingMetadata) -> None:
@@ -184,6 +189,9 @@ class Acquisitions:
         acquisition = op.acquisition = Acquisition(self._state, self._storage)
         for ns, routed in expected.items():
             acquisition.hold(ns, routed)
+            if routed.is_past:
+                check_former_owner(self._state, self._storage, ns, op.snapshot)
+                acquisition.past_ns = ns
         if outputs := _outputs(request):
             with self._state.sections.writing(*outputs):
                 return await run(request)

@@ -1,7 +1,7 @@
 """Checks that a snapshot is not older than the placement of what it reads or writes.
 
 Documents that move here carry the time at which they were copied, so an older snapshot would miss
-them.
+them. The router of a snapshot read then asks their former shard (`past_placements`).
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from typing import Any
 from psdb_base.documents import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import Ranges
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.shard_filter import deleted_between
@@ -34,10 +35,24 @@ def check_snapshot_time(
     if snapshot.reads_at_time and row is not None and "droppedAt" in row:
         changed = max(changed, timestamp_to_int(row["droppedAt"]))
     if changed > snapshot.view.at:
-        raise MongoError(
-            code,
-            f"the snapshot is older than what this shard owns of {ns}; please retry the operation",
-        )
+        raise _too_old(ns, code)
+
+
+def _too_old(ns: str, code: Code) -> MongoError:
+    message = f"the snapshot is older than what this shard owns of {ns}; please retry the operation"
+    return MongoError(code, message)
+
+
+def check_former_owner(state: ShardingState, storage: Storage, ns: str, snapshot: Any) -> None:
+    """Raise SnapshotUnavailable (246) unless this shard has its part of a snapshot's time."""
+    own = state.ownership(ns)
+    if (
+        snapshot is None
+        or own is None
+        or _ownership_at(state, own, snapshot) is None
+        or bytes(own.row["uuid"]) not in storage.engine.catalog.by_uuid
+    ):
+        raise _too_old(ns, Code.SNAPSHOT_UNAVAILABLE)
 
 
 def gained_ranges(state: ShardingState, own: Ownership, snapshot: Any) -> Ranges | None:
@@ -47,16 +62,21 @@ def gained_ranges(state: ShardingState, own: Ownership, snapshot: Any) -> Ranges
         return None
     if records.changed_at(names.COLLECTIONS, own.ns) <= snapshot.view.at:
         return None
-
-    def earlier(name: str) -> Record | None:
-        rows = records.collection(name)
-        return None if rows is None else Snapshot(rows, snapshot.view).by_id(order.key(own.ns))
-
-    before = (
-        None if (record := earlier(names.COLLECTIONS)) is None else Ownership(record.document())
-    )
-    if before is None or before.version.timestamp != own.version.timestamp:
+    if (before := _ownership_at(state, own, snapshot)) is None:
         return own.ranges
     # A range that has left is deleted before it can return.
-    left = deleted_between(own, earlier(names.DELETED), records.get(names.DELETED, own.ns))
+    earlier = _record_at(state, names.DELETED, own.ns, snapshot)
+    left = deleted_between(own, earlier, records.get(names.DELETED, own.ns))
     return own.ranges.minus(before.ranges.minus(left))
+
+
+def _record_at(state: ShardingState, name: str, ns: str, snapshot: Any) -> Record | None:
+    rows = state.records.collection(name)
+    return None if rows is None else Snapshot(rows, snapshot.view).by_id(order.key(ns))
+
+
+def _ownership_at(state: ShardingState, own: Ownership, snapshot: Any) -> Ownership | None:
+    """Return the ownership in a snapshot, unless the collection has had another epoch since."""
+    record = _record_at(state, names.COLLECTIONS, own.ns, snapshot)
+    before = None if record is None else Ownership(record.document())
+    return before if before and before.version.timestamp == own.version.timestamp else None

@@ -143,6 +143,7 @@ class Scope:
             self.routed.ranges,
             self.check if writes else None,
             in_past=self._in_past,
+            were_owned=self.routed.is_past,
         )
 
     @property

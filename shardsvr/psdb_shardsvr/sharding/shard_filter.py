@@ -54,6 +54,7 @@ class ShardFilter:
             element with a former shard `key` restricts it further to that key's `ranges`.
         check: Called before documents pass. Raises if the statement is stale.
         in_past: The statement reads from a snapshot rather than the latest state.
+        were_owned: `rows` were owned at that snapshot, and need not be owned now.
     """
 
     __slots__ = (
@@ -76,6 +77,7 @@ class ShardFilter:
         check: Callable[[], None] | None = None,
         *,
         in_past: bool = False,
+        were_owned: bool = False,
     ) -> None:
         self._in_past = in_past
         self._state = state
@@ -85,7 +87,8 @@ class ShardFilter:
         self._former: list[tuple[KeyPattern, Ranges]] = []
         self.paths = frozenset(ownership.pattern.names)
         if rows is not None:
-            self._own = ownership.pattern.ranges(r for r in rows if "min" in r).within(self._own)
+            stated = ownership.pattern.ranges(r for r in rows if "min" in r)
+            self._own = stated if were_owned else stated.within(self._own)
             for row in rows:
                 if "key" in row:
                     former = KeyPattern(row["key"])

@@ -112,6 +112,7 @@ BETWEEN_SERVERS = {
     "databaseVersion": {"e": 1},
     "fromRouter": True,
     "$attempt": 2,
+    "$pastRanges": 1,
     "$upserted": 1,
     "runtimeConstants": {"localNow": datetime.datetime(2000, 1, 1), "clusterTime": Timestamp(1, 1)},
 }

@@ -266,15 +266,15 @@ def test_a_snapshot_of_several_shards(accounts: Any) -> None:
 
 
 def test_a_snapshot_older_than_a_move(sharded: Sharded, accounts: Any) -> None:
-    """The new owner has only newer copies, so it cannot serve the old snapshot."""
+    """The new owner has only newer copies, so the former one serves the old snapshot."""
     with accounts.database.client.start_session(snapshot=True) as session:
         assert len(list(accounts.find(session=session))) == 6
         sharded.client.admin.command(
             "moveChunk", accounts.full_name, find={"n": 0}, to=shards(sharded)[2]
         )
-        with pytest.raises(OperationFailure) as unavailable:
-            list(accounts.find(session=session))
-        assert unavailable.value.code in (239, 246)
+        accounts.update_many({}, {"$inc": {"money": 1}})
+        assert [one["money"] for one in accounts.find(session=session)] == [10] * 6
+        assert accounts.find_one({"n": 1}, session=session)["money"] == 10
 
 
 def raw(port: int, command: dict[str, Any]) -> dict[str, Any]:

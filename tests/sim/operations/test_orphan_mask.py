@@ -72,8 +72,8 @@ async def test_at_a_snapshot(cluster):
         await check(cluster, amount=2)
         assert hidden(cluster.primary(A)) == 800
         await check(cluster, readConcern=snapshot)
-    await cluster.move(800, B)  # a listed difference: the earlier ownership is not kept
-    assert (await cluster.reply(DB, find="c", readConcern=snapshot))["code"] == 246
+    await cluster.move(800, B)
+    await check(cluster, readConcern=snapshot)
 
 
 @scripted

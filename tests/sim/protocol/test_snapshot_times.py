@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from sim.operations.scripted import DB, A, scripted
-from sim.protocol.steps import client_of, numbered, on_two_shards
+import random
+
+import pytest
+
+from sim.operations.scripted import DB, NS, A, B, scripted
+from sim.protocol.steps import client_of, drained, numbered, on_two_shards
 
 
 @scripted
@@ -42,3 +46,84 @@ async def test_a_set_stops_keeping_history_after_its_snapshot_reads(cluster):
     await cluster.data(find="c", readConcern={"level": "snapshot"})
     await cluster.until(lambda: all(member.engine.versions.history_ms for member in members))
     await cluster.until(lambda: not any(member.engine.versions.history_ms for member in members))
+
+
+async def snapshot_of(cluster):
+    """Return the read concern of a snapshot at the present, and the documents in it."""
+    find = {"find": "c", "sort": {"k": 1}, "readConcern": {"level": "snapshot"}, "batchSize": 999}
+    cursor = (await cluster.data(**find))["cursor"]
+    return {"level": "snapshot", "atClusterTime": cursor["atClusterTime"]}, cursor["firstBatch"]
+
+
+async def check_reads(client, concern, documents, **options):
+    async def read(**command):
+        reply = await client.command(DB, command | {"readConcern": concern} | options)
+        return reply["values"] if "values" in reply else await drained(client, reply)
+
+    keys = [one["k"] for one in documents]
+    assert await read(find="c", sort={"k": 1}, batchSize=3) == documents
+    assert await read(find="view", sort={"k": 1}) == documents
+    for one in documents[::5]:
+        assert await read(find="c", filter={"k": one["k"]}) == [one]
+        assert await read(find="c", filter={"_id": one["_id"]}) == [one]
+    assert await read(distinct="c", key="k") == keys
+    count = [{"$count": "n"}]
+    assert await read(aggregate="c", pipeline=count, cursor={}) == [{"n": len(keys)}]
+    join = {"$lookup": {"from": "c", "localField": "k", "foreignField": "k", "as": "same"}}
+    joined = await read(
+        aggregate="c", pipeline=[{"$sort": {"k": 1}}, join], cursor={"batchSize": 1}
+    )
+    assert joined == [one | {"same": [one]} for one in documents]
+    union = [{"$unionWith": "c"}, *count]
+    assert await read(aggregate="c", pipeline=union, cursor={}) == [{"n": 2 * len(keys)}]
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.workload) for seed in range(1, 12))]
+)
+@scripted(members=2)
+async def test_snapshots_outlast_migrations(cluster, seed):
+    rng, snapshots = random.Random(seed), []
+    await on_two_shards(cluster, numbered(range(0, 200, 10)))
+    await cluster.data(create="view", viewOn="c", pipeline=[])
+    for turn in range(4):
+        snapshots.append(await snapshot_of(cluster))
+        await cluster.admin(split=NS, middle={"k": rng.randrange(20) * 10 + turn + 1})
+        for chunk in await cluster.config("chunks"):
+            if rng.random() < 0.6:
+                to = rng.choice([name for name in cluster.shards if name != chunk["shard"]])
+                bounds = [chunk["min"], chunk["max"]]
+                await cluster.admin(moveChunk=NS, bounds=bounds, to=to, _waitForDelete=True)
+        await cluster.data(insert="c", documents=numbered([rng.randrange(20) * 10 + turn + 5]))
+        await cluster.data(delete="c", deletes=[{"q": {"k": rng.randrange(20) * 10}, "limit": 1}])
+        await cluster.data(update="c", updates=[{"q": {}, "u": {"$inc": {"n": 1}}, "multi": True}])
+        for concern, documents in snapshots:
+            await check_reads(client_of(cluster, second_router=turn % 2), concern, documents)
+    secondary = {"$readPreference": {"mode": "secondary"}}
+    await check_reads(client_of(cluster), *snapshots[1], **secondary)
+
+
+@scripted
+async def test_a_cursor_joins_at_its_snapshot_while_the_orphans_remain(cluster):
+    await on_two_shards(cluster, numbered(range(0, 200, 2)))
+    join = {"$lookup": {"from": "c", "localField": "k", "foreignField": "k", "as": "same"}}
+    command = {"pipeline": [{"$sort": {"k": 1}}, join], "readConcern": {"level": "snapshot"}}
+    reply = await cluster.data(aggregate="c", cursor={"batchSize": 1}, **command)
+    await cluster.move(100, A)
+    await cluster.data(delete="c", deletes=[{"q": {}, "limit": 0}])
+    expected = [one | {"same": [one]} for one in numbered(range(0, 200, 2))]
+    assert await drained(cluster.inner, reply) == expected
+
+
+@pytest.mark.parametrize("change", ["merge", "reshard"])
+@scripted
+async def test_a_snapshot_is_refused_if_the_former_owners_are_unknown(cluster, change):
+    await on_two_shards(cluster, numbered([1, 101]))
+    concern, _documents = await snapshot_of(cluster)
+    await cluster.move(1, B)
+    if change == "merge":
+        await cluster.admin(mergeAllChunksOnShard=NS, shard=B)
+        assert len(await cluster.config("chunks")) == 1
+    else:
+        await cluster.admin(reshardCollection=NS, key={"_id": 1}, numInitialChunks=1)
+    assert (await cluster.reply(DB, find="c", readConcern=concern))["code"] == 246
