@@ -31,7 +31,7 @@ from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import CHECK
 from psdb_server.declarations.table import declaration_of
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
@@ -117,8 +117,22 @@ class ConfigServers:
         return self.channel.outage_seconds() if isinstance(self.channel, ReplicaSetShard) else 0.0
 
     async def from_primary(self, db: str, command: Document) -> Document:
-        """Run a command on the primary. Raises FailedToSatisfyReadPreference (133) without one."""
-        reply = await self.channel.command(db, command)
+        """Run a command on the primary.
+
+        Raises:
+            MongoError: FailedToSatisfyReadPreference (133) without a primary, or
+                InvalidOptions (72) if the server is no config server.
+        """
+        try:
+            reply = await self.channel.command(db, command)
+        except MongoError as error:
+            if error.code == Code.COMMAND_NOT_FOUND and await self._lacks_role():
+                raise MongoError(
+                    Code.INVALID_OPTIONS,
+                    "--configdb names a server that is not a config server. Correct the address, "
+                    "or start the config servers with --configsvr",
+                ) from error
+            raise
         # Other replies can reflect an entry that never commits, and that no secondary will reach.
         is_committed = command.get("readConcern") == {"level": "majority"} or (
             declaration_of(command).writes and "writeConcernError" not in reply
@@ -126,6 +140,14 @@ class ConfigServers:
         if is_committed:
             self._seen = max(self._seen, operation_time(reply))
         return reply
+
+    async def _lacks_role(self) -> bool:
+        """Distinguish a server without the role from an older one that lacks a single command."""
+        try:
+            await self.channel.command("admin", {"_configsvrGetShards": 1})
+        except MongoError as error:
+            return error.code == Code.COMMAND_NOT_FOUND
+        return False
 
     async def from_any_member(
         self,

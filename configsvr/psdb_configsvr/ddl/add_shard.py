@@ -136,6 +136,8 @@ async def _ask(peer: Peer, host: str, command: Document) -> Document:
     except MongoError as error:
         if error.code == Code.INCONSISTENT_SHARD_IDENTITY:
             raise _of_another_cluster(host) from error
+        if error.code == Code.FAILED_TO_SATISFY_READ_PREFERENCE:  # the set has no primary
+            raise
         raise MongoError(
             Code.OPERATION_FAILED, f"Could not connect to shard {host} :: caused by :: {error}"
         ) from error

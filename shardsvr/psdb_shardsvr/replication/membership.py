@@ -129,9 +129,14 @@ async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> Re
     """Fetch every member's id, and check that the members can form a new set."""
     own_id = replica_set.storage.engine.member.id
     has_data = replica_set.storage.engine.log_end > 0
+    views = await asyncio.gather(*(replica_set.heartbeats.send(row.host) for row in config.members))
+    # A member that cannot reach itself has the wrong addresses, so the others are not to blame.
+    _check_initiator(
+        config,
+        [row for row, view in zip(config.members, views, strict=True) if view.member_id == own_id],
+    )
     rows: list[MemberConfig] = []
-    for row in config.members:
-        view = await replica_set.heartbeats.send(row.host)
+    for row, view in zip(config.members, views, strict=True):
         check_not_other_set(replica_set, row.host)
         if not view.healthy:
             raise MongoError(
@@ -144,7 +149,11 @@ async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> Re
         # They therefore start as learners, so that this member can commit it alone.
         learner = has_data and view.member_id != own_id and row.votes == 1
         rows.append(msgspec.structs.replace(row, member_id=view.member_id, newly_added=learner))
-    own = [row for row in rows if row.member_id == own_id]
+    return msgspec.structs.replace(config, members=tuple(rows))
+
+
+def _check_initiator(config: ReplSetConfig, own: list[MemberConfig]) -> None:
+    """Check the entries of a first configuration that name this member."""
     if not own:
         raise _invalid(
             f"No host described in new configuration with {{version: {config.version}, term: "
@@ -159,7 +168,6 @@ async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> Re
             f"This node, {own[0].host}, with _id {own[0].id} is not electable under the new "
             f"configuration"
         )
-    return msgspec.structs.replace(config, members=tuple(rows))
 
 
 def check_not_other_set(replica_set: ReplicaSet, host: str) -> None:
