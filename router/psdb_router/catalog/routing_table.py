@@ -263,8 +263,6 @@ class RoutingTable:
     async def broadcast(self, db: str, command: Document) -> list[tuple[str, Document]]:
         """Run a command on every shard; return the replies by name, or raise the first error."""
         shards = await self.shards()
-        if not shards:
-            raise MongoError(Code.SHARD_NOT_FOUND, "No shards found")
         replies = await asyncio.gather(*(channel.command(db, command) for _name, channel in shards))
         return [(name, reply) for (name, _), reply in zip(shards, replies, strict=True)]
 
@@ -325,7 +323,8 @@ class RoutingTable:
         """Return a collection's placement, or the database's primary shard if `name` is empty.
 
         A missing database is created if `create` is set. Otherwise any reachable shard is returned,
-        because every shard answers as for an empty database.
+        because every shard answers as for an empty database. So does the config server, which
+        stands in until the cluster has a shard.
         """
         known = self.known(db, name)
         if known is not None:
@@ -459,7 +458,7 @@ class RoutingTable:
         if not self._shards:
             await self.refresh_shards()
         if not self._shards:
-            raise MongoError(Code.SHARD_NOT_FOUND, "No shards found")
+            return CONFIG_SHARD, self.config.channel
         name = await self.reachable(sorted(self._shards))
         return name, self._shards[name][1]
 
