@@ -83,6 +83,11 @@ COMMANDS: Final = (
         (Field("ns", "string", required=True), Field("settled", "bool")),
     ),
     _step(
+        "_shardsvrDescribeParts",
+        "Internal: describe the local parts of collections, and count their stranded documents.",
+        (Field("namespaces", "array", required=True),),
+    ),
+    _step(
         "_shardsvrDropDatabasePart",
         "Internal: drop the local part of a database.",
         (Field("id", "uuid", required=True), Field("database", "string", required=True)),

@@ -120,6 +120,13 @@ def _stranded_among(
     return list(filter(is_stranded, records))
 
 
+async def count_stranded(migrations: Migrations, ns: str, pause: Callable[[int], Any]) -> int:
+    total = 0
+    async for _ in stranded_records(migrations, ns, pause):
+        total += 1
+    return total
+
+
 async def has_stranded(
     migrations: Migrations, ns: str, pause: Callable[[int], Any], within: Range | None = None
 ) -> bool:

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
+
+from bson.int64 import Int64
 
 from psdb_base.collection_definitions import changed_fields
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.collections import describe_parts
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_router.server import Router
-from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.first_batch import listing
+from psdb_server.peers.shards import Shard
 from psdb_server.sessions.cursors import batch_size_of
+
+_BATCH_COLLECTIONS: Final = 100
+"""The collections that one round of requests covers. Their owners fit in a first batch."""
 
 
 async def check_metadata(request: Request[Router]) -> Reply:
@@ -45,29 +49,82 @@ async def _shard_differences(router: Router, request: Request[Router]) -> list[D
     reply = await router.routing.config.from_primary(
         "config", {"find": "collections", "sort": {"_id": 1}, "batchSize": 1_000_000}
     )
+    sharded = [
+        row
+        for row in reply["cursor"]["firstBatch"]
+        if not row.get("unsplittable") and (request.db == "admin" or _is_about(row["_id"], request))
+    ]
     rows: list[Document] = []
-    for ns in [row["_id"] for row in reply["cursor"]["firstBatch"]]:
-        if request.db != "admin" and not _is_about(ns, request):
-            continue
-        placement = await router.routing.find_latest(*split_namespace(ns))
-        if not isinstance(placement, ChunkMap):
-            continue
-        parts = await describe_parts(router.routing, ns, placement.owners)
-        parts = {shard: part for shard, part in parts.items() if part["exists"]}
-        if request.args.get("checkIndexes"):
-            indexes = {shard: part["indexes"] for shard, part in parts.items()}
-            rows += differences(ns, placement.row["uuid"], indexes)
-        rows += _option_differences(ns, parts)
-        rows += _missing_key_indexes(ns, placement, parts)
-        rows += await _stranded(router, ns)
+    for start in range(0, len(sharded), _BATCH_COLLECTIONS):
+        batch = sharded[start : start + _BATCH_COLLECTIONS]
+        owners = await _owners(router, batch)
+        # Every shard is asked, since one without chunks can have stranded documents too.
+        of_shards = {
+            shard: await _parts(channel, [row["_id"] for row in batch])
+            for shard, channel in await router.routing.shards()
+        }
+        for at, row in enumerate(batch):
+            parts = {shard: found[at] for shard, found in of_shards.items()}
+            if (shards := owners.get(bytes(row["uuid"]))) is not None:  # it may have been dropped
+                owned = {s: part for s, part in parts.items() if s in shards and part["exists"]}
+                rows += _definition_differences(request, row, owned)
+                rows += _stranded(row["_id"], parts)
     return rows
 
 
-def _missing_key_indexes(
-    ns: str, placement: ChunkMap, parts: dict[str, Document]
+async def _owners(router: Router, collections: list[Document]) -> dict[bytes, list[str]]:
+    """Return the shards that own chunks of each collection, by its UUID."""
+    pipeline = [
+        {"$match": {"uuid": {"$in": [row["uuid"] for row in collections]}}},
+        {"$group": {"_id": "$uuid", "shards": {"$addToSet": "$shard"}}},
+    ]
+    command = {"aggregate": "chunks", "pipeline": pipeline, "cursor": {}}
+    reply = await router.routing.config.from_primary("config", command)
+    return {bytes(row["_id"]): row["shards"] for row in reply["cursor"]["firstBatch"]}
+
+
+async def _parts(channel: Shard, namespaces: list[str]) -> list[Document]:
+    """Return a shard's description of each collection, with its count of stranded documents."""
+    parts: list[Document] = []
+    while rest := namespaces[len(parts) :]:
+        command: Document = {"_shardsvrDescribeParts": 1, "namespaces": rest}
+        if (reply := await _if_known(channel, command)) is None:
+            return parts + [await _part_of_older_shard(channel, ns) for ns in rest]
+        parts += reply["parts"]
+    return parts
+
+
+async def _part_of_older_shard(channel: Shard, ns: str) -> Document:
+    part = await channel.command("admin", {"_shardsvrDescribePart": 1, "ns": ns})
+    counted = await _if_known(channel, {"_shardsvrCountStranded": 1, "ns": ns})
+    return part | {"stranded": 0 if counted is None else counted["count"]}
+
+
+async def _if_known(channel: Shard, command: Document) -> Document | None:
+    """Return the reply to a command, or None if the shard's release lacks it."""
+    try:
+        return await channel.command("admin", command)
+    except MongoError as error:
+        if error.code != Code.COMMAND_NOT_FOUND:
+            raise
+        return None
+
+
+def _definition_differences(
+    request: Request[Router], row: Document, parts: dict[str, Document]
 ) -> list[Document]:
-    pattern = placement.pattern
-    if pattern.hashed is not None or placement.row.get("unsplittable"):
+    ns, rows = row["_id"], []
+    if request.args.get("checkIndexes"):
+        indexes = {shard: part["indexes"] for shard, part in parts.items()}
+        rows = differences(ns, row["uuid"], indexes)
+    pattern = KeyPattern(row["key"])
+    return rows + _option_differences(ns, parts) + _missing_key_indexes(ns, pattern, parts)
+
+
+def _missing_key_indexes(
+    ns: str, pattern: KeyPattern, parts: dict[str, Document]
+) -> list[Document]:
+    if pattern.hashed is not None:
         return []
     return [
         {
@@ -80,26 +137,17 @@ def _missing_key_indexes(
     ]
 
 
-async def _stranded(router: Router, ns: str) -> list[Document]:
-    """Ask every shard for stranded documents, since one without chunks can have them too."""
-    rows: list[Document] = []
-    for shard, channel in await router.routing.shards():
-        try:
-            reply = await channel.command("admin", {"_shardsvrCountStranded": 1, "ns": ns})
-        except MongoError as error:
-            if error.code == Code.COMMAND_NOT_FOUND:  # the shard is not upgraded yet
-                continue
-            raise
-        if reply["count"]:
-            rows.append(
-                {
-                    "type": "StrandedDocuments",
-                    "description": "Found documents on a shard that does not own them. Run "
-                    f'db.adminCommand({{psdbRecoverStranded: "{ns}"}})',
-                    "details": {"namespace": ns, "shard": shard, "count": reply["count"]},
-                }
-            )
-    return rows
+def _stranded(ns: str, parts: dict[str, Document]) -> list[Document]:
+    return [
+        {
+            "type": "StrandedDocuments",
+            "description": "Found documents on a shard that does not own them. Run "
+            f'db.adminCommand({{psdbRecoverStranded: "{ns}"}})',
+            "details": {"namespace": ns, "shard": shard, "count": Int64(part["stranded"])},
+        }
+        for shard, part in parts.items()
+        if part["stranded"]
+    ]
 
 
 def _option_differences(ns: str, parts: dict[str, Document]) -> list[Document]:

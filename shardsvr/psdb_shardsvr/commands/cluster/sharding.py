@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_base.sharding.shard_versions import NO_EPOCH
@@ -29,6 +32,8 @@ from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.critical_sections import DROP, MOVE, Section
 from psdb_store.records.collection import Collection
 from psdb_world.futures import shield
+
+_PARTS_BYTES_MAX: Final = 2**20
 
 
 async def move_range(request: Request[Member]) -> Reply:
@@ -217,10 +222,28 @@ async def describe_part(request: Request[Member]) -> Reply:
         async with request.node.engine.catalog_lock:
             pass
     collection = _collection(request, required=False)
-    if collection is None:
-        return {"exists": False}
-    if collection.is_view:
+    if collection is not None and collection.is_view:
         raise MongoError(Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"Namespace {collection.ns} is a view")
+    return _described(request.node, collection)
+
+
+async def describe_parts(request: Request[Member]) -> Reply:
+    """Describe as many of the first `namespaces` as fit in a reply, for a consistency check."""
+    member, op, size = request.node, request.op, 0
+    parts: list[Document] = []
+    for ns in request.args["namespaces"]:
+        part = _described(member, member.collections.latest(op, *split_namespace(ns)))
+        part["stranded"] = await stranded.count_stranded(member.migrations, ns, op.yield_point)
+        size += len(bson_codec.encode(part))
+        if parts and size > _PARTS_BYTES_MAX:
+            break
+        parts.append(part)
+    return {"parts": parts}
+
+
+def _described(member: Member, collection: Collection | None) -> Document:
+    if collection is None or collection.is_view:
+        return {"exists": False}
     multikey = [index.name for index in collection.indexes.values() if index.multikey]
     return {
         "exists": True,
@@ -230,7 +253,7 @@ async def describe_part(request: Request[Member]) -> Reply:
         "multikey": multikey,
         "count": Int64(collection.count),
         "size": Int64(collection.data_size_bytes),
-        "isReplaceable": definitions.is_replaceable(request.node.migrations, collection),
+        "isReplaceable": definitions.is_replaceable(member.migrations, collection),
         "building": list(collection.building),
         "buildingIndexes": [index.spec for index in collection.building.values()],
     }
@@ -434,6 +457,7 @@ COMMANDS = (
     bind("_shardsvrBlock", block),
     bind("_shardsvrCloneDatabase", clone_database),
     bind("_shardsvrDescribePart", describe_part),
+    bind("_shardsvrDescribeParts", describe_parts),
     bind("_shardsvrDropDatabasePart", drop_database_part),
     bind("_shardsvrDropPart", drop_part),
     bind("_shardsvrFindForWrite", find_for_write),

@@ -14,17 +14,16 @@ from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration.orphans import delete_orphans
-from psdb_shardsvr.migration.stranded import set_hidden, stranded_records
+from psdb_shardsvr.migration.stranded import count_stranded, set_hidden, stranded_records
 
 _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 2**20
 
 
 async def count(request: Request[Member]) -> Reply:
-    records = stranded_records(request.node.migrations, request.args["ns"], request.op.yield_point)
-    total = 0
-    async for _ in records:
-        total += 1
+    total = await count_stranded(
+        request.node.migrations, request.args["ns"], request.op.yield_point
+    )
     return {"count": Int64(total)}
 
 
