@@ -313,6 +313,10 @@ class Index:
         """Count the entries in the range [low, high). Both bounds are key prefixes."""
         return self._ordered().between(low, high)
 
+    def exact_count(self, low: bytes, high: bytes) -> int:
+        """Like `count`, which the `_id` index estimates until it has built its tree."""
+        return self._ordered().between(low, high)
+
     def expired(
         self,
         now_ms: int,

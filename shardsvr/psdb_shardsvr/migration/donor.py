@@ -31,6 +31,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import paced, pausable
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_server.declarations.table import declared
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_shardsvr.coordination.coordinator import Kind, Phase, PrimaryOnlyService
@@ -42,7 +43,9 @@ from psdb_shardsvr.migration.definitions import secondary_indexes
 from psdb_shardsvr.migration.recipient import UNKNOWN_MIGRATION
 from psdb_shardsvr.migration.section_holder import SectionHolder
 from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.orphan_counts import RECORDED
 from psdb_shardsvr.sharding.ownership import Ownership
+from psdb_shardsvr.sharding.shard_index import shard_index
 from psdb_store.log.entry import LogEntry
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
@@ -554,6 +557,11 @@ async def finish(migrations: Migrations, spec: Document) -> None:
         stranded.FIRST_VALUES: spec.get(stranded.FIRST_VALUES, False),
     }
     engine = migrations.storage.engine
+    collection = engine.catalog.by_uuid.get(bytes(spec["uuid"]))
+    pattern = KeyPattern(spec["keyPattern"])
+    # Without an index the range deleter counts, because a scan must not hold the critical section.
+    if collection is not None and (index := shard_index(collection, pattern)) is not None:
+        task[RECORDED] = Int64(index.exact_count(*pattern.range_of(spec["range"])))
     with engine.unit() as unit:
         migrations.sharding.store_ownership(unit, ns, reply.get("ownership"))
         migrations.sharding.records.put(unit, names.DELETIONS, task)

@@ -13,6 +13,8 @@ from collections.abc import Container
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from bson.int64 import Int64
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
@@ -23,10 +25,11 @@ from psdb_server.parameters import Parameters
 from psdb_server.sessions.cursors import Cursors
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.migration import database_recipient, departure, recipient, stranded
-from psdb_shardsvr.migration.cloning import records_in
+from psdb_shardsvr.migration.cloning import records_in, size_of
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.orphans import delete_orphans
 from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.orphan_counts import RECORDED
 from psdb_shardsvr.sharding.shard_filter import DELETED_MAX
 
 if TYPE_CHECKING:
@@ -164,13 +167,37 @@ class RangeDeleter:
             try:
                 if task.get("pending"):
                     await self._resolve_pending(task)
-                elif not self._is_delayed(task) and not await self.delete_range(task):
-                    is_waiting = True
+                elif not self._is_delayed(task):
+                    is_waiting |= not await self.delete_range(task)
+                elif RECORDED not in task:
+                    await self._count(task)
             except MongoError as error:
                 self._migrations.sharding.log.warning(
                     22051, "A range deletion failed", namespace=task["nss"], error=str(error)
                 )
         return is_waiting
+
+    async def _count(self, task: Document) -> None:
+        """Count the orphans of a range whose migration has not counted them."""
+        if (collection := self._collection_of(task)) is not None:
+            pattern = KeyPattern(task["keyPattern"])
+            low, high = pattern.range_of(task["range"])
+            op = self._operations.begin(None, "rangeDeleter", collection.db)
+            try:
+                _, count = await size_of(collection, pattern, low, high, op.yield_point)
+            finally:
+                self._operations.end(op)
+            await self._add_to_count(task, count)
+
+    async def _add_to_count(self, task: Document, change: int) -> None:
+        records, storage = self._migrations.sharding.records, self._migrations.storage
+        async with storage.fsync_lock.background_write():
+            await records.ready()
+            if (latest := records.find(names.DELETIONS, task["_id"])) is not None:
+                count = Int64(max(0, latest.get(RECORDED, 0) + change))
+                with storage.engine.unit() as unit:
+                    records.put(unit, names.DELETIONS, {**latest, RECORDED: count})
+                    unit.commit()
 
     def _is_delayed(self, task: Document) -> bool:
         """Return whether a range is within its delay."""
@@ -229,6 +256,8 @@ class RangeDeleter:
                     if len(copies) < len(found):
                         await stranded.set_hidden(self._migrations, collection.ns, is_hidden=True)
                     await self._delete(collection, copies)
+                    if task.get(RECORDED):
+                        await self._add_to_count(task, -len(copies))
             finally:
                 self._operations.end(op)
             if state.undone != undone:  # a rollback may have restored documents behind the scan

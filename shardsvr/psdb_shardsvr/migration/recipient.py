@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from bson.binary import Binary
+from bson.int64 import Int64
 
 from psdb_base.documents.repeated_names import with_single_id
 from psdb_base.documents.values import Document
@@ -29,6 +30,7 @@ from psdb_shardsvr.migration.definitions import make_part
 from psdb_shardsvr.migration.large_copies import compute_copy, decoded
 from psdb_shardsvr.migration.orphans import delete_now, delete_orphans
 from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.orphan_counts import RECORDED
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.writes import units
 from psdb_store.records.collection import Collection
@@ -106,6 +108,7 @@ async def _prepare(migrations: Migrations, args: Document, low: bytes, high: byt
                     "whenToClean": "now",
                     "timestamp": migrations.clock.tick(),
                     "pending": True,
+                    RECORDED: Int64(0),
                     stranded.ONLY_COPIES: True,
                     stranded.FIRST_VALUES: True,
                 },

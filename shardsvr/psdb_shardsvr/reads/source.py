@@ -20,7 +20,6 @@ from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.shard_filter import ShardFilter
 from psdb_store.records.record import Record
-from psdb_store.records.record_mask import HIDDEN, VISIBLE
 from psdb_store.records.states import State
 
 
@@ -39,12 +38,8 @@ class Source(Struct):
 
     def count(self) -> int | None:
         """Return the number of documents, if it is known without reading any."""
-        if (guard := self._guard()) is None:
-            return self.state.count
-        if (flags := guard.flags(self.state)) is None:
-            return None
-        owned = flags.count(VISIBLE)
-        return owned if owned + flags.count(HIDDEN) == self.state.count else None
+        guard = self._guard()
+        return self.state.count if guard is None else guard.count(self.state)
 
     def by_id(self, key: bytes) -> list[Record]:
         """Return the record with an `_id` key, if there is one."""

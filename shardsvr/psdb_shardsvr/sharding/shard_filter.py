@@ -22,11 +22,12 @@ from psdb_base.scheduling.pausing import paced, pausable
 from psdb_base.sharding.shard_keys import KeyPattern, Ranges
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding import orphan_mask
+from psdb_shardsvr.sharding.orphan_counts import count_unowned
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_store.records.record_mask import UNKNOWN
+from psdb_store.records.record_mask import HIDDEN, UNKNOWN, VISIBLE
 from psdb_store.records.states import State, sees_latest
 
 DELETED_MAX: Final = 16
@@ -135,6 +136,19 @@ class ShardFilter:
             return None
         return self._latest_flags(state.collection)
 
+    def count(self, state: State) -> int | None:
+        """Return the number of visible documents, if it is known without reading any."""
+        if self.passes_all():
+            return state.count
+        if sees_latest(state) and self._uses_current():
+            hidden = count_unowned(self._state, state.collection, self.ownership)
+            if hidden is not None:
+                return state.count - hidden
+        if (flags := self.flags(state)) is None:
+            return None
+        owned = flags.count(VISIBLE)
+        return owned if owned + flags.count(HIDDEN) == state.count else None
+
     @pausable
     def visible(self, state: State, records: list[Record]) -> list[Record]:
         """Return the visible records in order. Only those that the mask lacks are decoded."""
@@ -153,14 +167,17 @@ class ShardFilter:
         return list(compress(records, known))
 
     def _latest_flags(self, collection: Collection) -> bytearray | None:
-        """Return the mask's flags, unless this filter has other ranges than the current ones."""
+        return orphan_mask.flags_of(collection, self.ownership) if self._uses_current() else None
+
+    def _uses_current(self) -> bool:
+        """Return whether the mask or an index may decide, which know only the current ranges."""
         own, optimizations = self.ownership, self._state.optimizations
         if self._own is not own.ranges or self._state.ownership(own.ns) is not own:
-            return None
+            return False
         if not optimizations.allows("orphanMask"):
-            return None
+            return False
         optimizations.count("orphanMask")
-        return orphan_mask.flags_of(collection, own)
+        return True
 
     @pausable
     def _decide(self, collection: Collection, records: list[Record]) -> list[bool]:
