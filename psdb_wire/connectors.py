@@ -13,6 +13,7 @@ from typing import Generic, Protocol, TypeVar
 from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
+from psdb_wire.pool import ConnectionPool
 from psdb_world.hybrid_clock import HybridClock
 
 
@@ -34,6 +35,8 @@ class Peer(Protocol):
     def statistics(self) -> Document:
         """Return the members of a replica set as `connPoolStats` lists them, by the set's name."""
         ...
+
+    def pools(self) -> list[ConnectionPool]: ...
 
     def reaches_host(self, host: str) -> bool:
         """Return whether this client reaches `host`, which has the same set or server name."""

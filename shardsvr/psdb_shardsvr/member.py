@@ -20,6 +20,7 @@ from psdb_base.former_behavior import Former
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_server.declarations.model import Role
 from psdb_server.declarations.table import declared
 from psdb_server.diagnostics.findings import Finding, outside_set
 from psdb_server.diagnostics.startup import startup_entry
@@ -28,6 +29,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
 from psdb_server.node_findings import of_server
+from psdb_server.peers.pools import pool_counts
 from psdb_server.sessions.cursors import Cursor
 from psdb_shardsvr.auth import time_key
 from psdb_shardsvr.auth.store import AccountStore
@@ -351,6 +353,7 @@ class Member(Node):
             self._epoch,
             self.local_database,
             self.identity,
+            self.cluster_role,
         )
         snapshots = SnapshotReads(storage, self.history, role, self.identity)
         self.read_concern = ReadConcernLayer(storage, replica_set, snapshots)
@@ -627,6 +630,9 @@ class Member(Node):
             lambda: storage.engine.versions.tail_bytes,
         )
 
+    def pool_rows(self) -> dict[str, Document]:
+        return pool_counts(self.peers.pools())
+
     def replica_set_rows(self) -> Document:
         return self.peers.statistics()
 
@@ -637,15 +643,13 @@ class Member(Node):
             role = self.describe_role("isWritablePrimary")
             repl = {"topologyVersion": self.topology_version(), **role}
         durability = self.options.get("storage", {}).get("durability", "disk")
-        sharding: Document = {}
+        own: Document = {"opLatencies": {"transactions": self.transactions.metrics.latencies()}}
         if self.identity.is_shard:
-            sharding = {"sharding": {"configsvrConnectionString": self.config_host}}
-            sharding["twoPhaseCommitCoordinator"] = self.commits.describe()
+            own["sharding"] = {"configsvrConnectionString": self.config_host}
+            own["twoPhaseCommitCoordinator"] = self.commits.describe()
             tasks = self.engine.collection("config", DELETIONS)
-            sharding["shardingStatistics"] = {
-                "rangeDeleterTasks": 0 if tasks is None else tasks.count
-            }
-        return sharding | status.sections(
+            own["shardingStatistics"] = {"rangeDeleterTasks": 0 if tasks is None else tasks.count}
+        return own | status.sections(
             self.engine,
             self.ttl,
             self.fsync_lock,
@@ -757,4 +761,11 @@ class Member(Node):
     def needs_default_write_concern(self) -> bool:
         """Return whether this replica set decides its own default write concern, and has none."""
         concern = default_concern(self.settings, "defaultWriteConcern")
-        return not concern and not self.identity.is_shard
+        return not concern and self.cluster_role() is None
+
+    def cluster_role(self) -> Role | None:
+        """Return the role in a sharded cluster. `mongod --shardsvr` has it before `addShard`."""
+        if self.is_config_server:
+            return Role.CONFIG
+        is_added = self.identity.has_role and self.identity.is_shard
+        return Role.SHARD if is_added or "sharding" in self.reported_options() else None

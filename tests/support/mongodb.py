@@ -78,12 +78,14 @@ class Launcher(ExitStack):
             wait_until(lambda: size > 1 or client.admin.command("hello")["isWritablePrimary"])
         return ports[0]
 
+    def router(self, config_name, seed, port=0):
+        config = f"--configdb={config_name}/127.0.0.1:{seed}"
+        return self._launch(self._mongod.with_name("mongos"), port, config)
+
     def cluster(self, replicas=1, routers=1, port=0, config_members=1):
         """Start two shards, with the balancer stopped."""
         seed = self.replica_set("config_rs", config_members, "--configsvr")
-        config = f"--configdb=config_rs/127.0.0.1:{seed}"
-        mongos = self._mongod.with_name("mongos")
-        ports = [self._launch(mongos, port and port + n, config) for n in range(routers)]
+        ports = [self.router("config_rs", seed, port and port + n) for n in range(routers)]
         with _connect(ports[0]) as client:
             for name in ("shard0", "shard1"):
                 seed = self.replica_set(name, replicas, "--shardsvr")

@@ -151,6 +151,7 @@ _FUSION: Final = StageDefinition(
 )
 
 STAGES: Final[dict[str, StageDefinition]] = {
+    "$_internalPackBuckets": StageDefinition("series.packing", on_shard=False),
     "$_internalRank": StageDefinition("fusion", on_shard=False, api_v1=False),
     "$_internalUnwrapScore": StageDefinition("score", on_shard=False, api_v1=False),
     "$addFields": _PROJECTION,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_database_name, check_new_namespace
 from psdb_server.arguments.fields import CHECKS
@@ -53,13 +52,6 @@ def series_name(name: str) -> str:
 def without_buckets(ns: str) -> str:
     """Return the namespace of the time series for that of its buckets, and any other unchanged."""
     return ns.replace(f".{BUCKETS}", ".", 1)
-
-
-def reads_statistics(body: Document) -> bool:
-    """Return whether a command is `collStats`, or a pipeline that starts with `$collStats`."""
-    stages = body.get("pipeline") if "aggregate" in body else None
-    first = stages[0] if type(stages) is list and stages else None
-    return next(iter(body)) == "collStats" or (type(first) is dict and "$collStats" in first)
 
 
 def split_namespace(ns: str) -> tuple[str, str]:

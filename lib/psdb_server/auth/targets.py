@@ -13,7 +13,9 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
+from psdb_query.stages.table import row_of
 from psdb_server.arguments.namespaces import series_name
 from psdb_server.arguments.writes import bulk_namespaces
 from psdb_server.auth.accounts import Account, EffectiveRoles, Name
@@ -55,6 +57,26 @@ def targets_of(request: Request) -> list[Target]:
 def placed_as(command: Command, name: str) -> str:
     """Return the collection whose placement a command uses: for a dump of buckets, their series."""
     return series_name(name) if command.is_query and not command.uses_others else name
+
+
+def means_series(request: Request) -> bool:
+    """Return whether a request on the buckets of a time series applies to the series itself.
+
+    That holds if it concerns them all: PSDB stores measurements, and has no single bucket.
+    """
+    command, args = request.command, request.args
+    if type(stages := args.get("pipeline")) is list and command.is_query:
+        first = row_of(stages[0] if stages else None)
+        return first.on_every_shard and not first.searches  # it returns statistics
+    if command.op == "remove":
+        sequence = dict(request.message.sequences).get(command.statements)  # a router skips it
+        rows = list(map(bson_codec.decode, sequence)) if sequence else args.get(command.statements)
+        return type(rows) is list and all(map(_deletes_all, rows))
+    return command.on_series
+
+
+def _deletes_all(statement: object) -> bool:
+    return type(statement) is dict and (statement.get("q"), statement.get("limit")) == ({}, 0)
 
 
 def written_namespaces(request: Request) -> list[Resource]:

@@ -29,6 +29,8 @@ from psdb_wire.handshake import CHECKS_CLUSTER_ID
 
 CLIENT_METADATA_BYTES_MAX: Final = 512
 APP_NAME_BYTES_MAX: Final = 128
+STREAMED: Final = "streamedHello"
+"""The key of a monitoring connection's state that holds the name of its streaming command."""
 _LOGIN: Final = frozenset({"saslSupportedMechs", "speculativeAuthenticate"})
 
 
@@ -53,6 +55,7 @@ async def hello(request: Request) -> Reply:
         return _describe(request) | challenge | login
     wait = request.args["maxAwaitTimeMS"] / 1000
     if request.message.flags & EXHAUST_ALLOWED:
+        connection.state[STREAMED] = request.command.name
         return StreamReply(_stream(request, client_version, wait))
     await _wait_for_change(node, client_version, wait)
     return _describe(request)

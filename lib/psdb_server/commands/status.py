@@ -18,6 +18,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.certificates import name_of
 from psdb_query.filters.operands import is_true
+from psdb_server.commands.hello import STREAMED
 from psdb_server.declarations.table import declared
 from psdb_server.diagnostics import findings, process_info
 from psdb_server.diagnostics.counters import Counters
@@ -79,10 +80,11 @@ def _connections(node: Node) -> Document:
     hello = sum(declared(op.name).is_hello for op in node.operations.running.values())
     counts = node.connection_counts()
     connections = () if node.server is None else node.server.connections
+    streams = [one.state[STREAMED] for one in connections if STREAMED in one.state]
     return counts | {
         "threaded": counts["current"],
-        "exhaustIsMaster": Int64(0),
-        "exhaustHello": Int64(0),
+        "exhaustIsMaster": Int64(len(streams) - streams.count("hello")),
+        "exhaustHello": Int64(streams.count("hello")),
         "awaitingTopologyChanges": Int64(max(0, hello)),
         "loadBalanced": Int64(sum(connection.is_balanced for connection in connections)),
     }

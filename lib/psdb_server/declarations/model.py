@@ -47,6 +47,9 @@ class Role(Flag):
     ALL = ROUTER | MEMBER
 
 
+_NO_ROLE: Final = Role(0)
+
+
 class InTransaction(Enum):
     REFUSED = auto()
     SESSIONLESS = auto()
@@ -117,6 +120,10 @@ class Declaration(_Named, frozen=True, kw_only=True):
     test_only: bool = False
     """Exists only with `enableTestCommands`."""
     direct: Direct = Direct.ALLOWED
+    routed_on: Role = _NO_ROLE
+    """The members of a cluster that leave it to a router, since it concerns a cluster's setting."""
+    unrouted_code: int = Code.NOT_IMPLEMENTED
+    """The error with which they refuse a direct client, whatever its privileges."""
     api_v1: bool = False
     """Belongs to Stable API version 1."""
     unstable: tuple[str, ...] = ()
@@ -148,6 +155,10 @@ class Declaration(_Named, frozen=True, kw_only=True):
     """Takes filters or pipelines, which may use operators that older versions lack."""
     lists_sessions: bool = False
     """The first field is an array of session ids."""
+    on_series: bool = False
+    """Concerns a whole collection, so the name of a time series' buckets stands for the series."""
+    inspects: bool = False
+    """Is not a read, but accepts the collections that are derived for reads."""
     raw_data: bool = False
     """Accepts `rawData`."""
     query_settings: bool = False

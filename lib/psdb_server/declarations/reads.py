@@ -64,6 +64,7 @@ COMMANDS: Final = (
         # MongoDB validates `validationLevel`, and then ignores it.
         (Field("scale", "int"), Field("validationLevel", choice("moderate", "off", "strict"))),
         rule=on_collection("collStats"),
+        on_series=True,
         names_collection=True,
         lowercase=True,
         raw_data=True,

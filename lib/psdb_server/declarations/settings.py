@@ -7,7 +7,7 @@ from typing import Final
 from psdb_base.mongodb_versions import Version
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.rules import derived, on_cluster, on_collection
-from psdb_server.declarations.model import Direct, FirstError, Resend, control
+from psdb_server.declarations.model import Direct, FirstError, Resend, Role, control
 
 COMMANDS: Final = (
     control(
@@ -27,6 +27,8 @@ COMMANDS: Final = (
         rule=on_cluster("getDefaultRWConcern"),
         read_preference=True,
         resend=Resend.ALWAYS,
+        routed_on=Role.SHARD,
+        unrouted_code=51301,
         admin_only=True,
     ),
     control(
@@ -43,6 +45,7 @@ COMMANDS: Final = (
         "planCacheClear",
         "Clear cached query plans.",
         rule=on_collection("planCacheWrite"),
+        on_series=True,
         names_collection=True,
         direct=Direct.DATA,
         target="collection",
@@ -92,6 +95,7 @@ COMMANDS: Final = (
         "Remove the settings of a query shape.",
         rule=on_cluster("querySettings"),
         since=Version.V8_0,
+        routed_on=Role.SHARD,
         admin_only=True,
         writes=True,
         write_concern=True,
@@ -100,6 +104,7 @@ COMMANDS: Final = (
         "setClusterParameter",
         "Set a cluster parameter.",
         rule=on_cluster("setClusterParameter"),
+        routed_on=Role.MEMBER,
         admin_only=True,
         target="object",
         strict=False,
@@ -110,6 +115,8 @@ COMMANDS: Final = (
         "Set the default read and write concerns.",
         (Field("defaultReadConcern", "object"), Field("defaultWriteConcern", "object")),
         rule=on_cluster("setDefaultRWConcern"),
+        routed_on=Role.SHARD,
+        unrouted_code=51301,
         admin_only=True,
         writes=True,
         write_concern=True,
@@ -138,6 +145,7 @@ COMMANDS: Final = (
         (Field("settings", "object", required=True),),
         rule=on_cluster("querySettings"),
         since=Version.V8_0,
+        routed_on=Role.SHARD,
         admin_only=True,
         writes=True,
         write_concern=True,

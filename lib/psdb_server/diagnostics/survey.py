@@ -64,6 +64,7 @@ class Answer(msgspec.Struct):
         host: The address by which its findings refer to it.
         report: None unless it is a member of a replica set, and later than version 0.5.0.
         wall_ms: The time on its clock, if known.
+        settings: Its copy of the cluster's settings, by name. Only another server receives it.
     """
 
     address: str
@@ -75,6 +76,7 @@ class Answer(msgspec.Struct):
     report: Report | None = None
     wall_ms: int | None = None
     cluster_id: str = ""
+    settings: Document = {}
 
     @classmethod
     def of(cls, address: str, hello: Document, health: Document) -> Answer:
@@ -88,6 +90,7 @@ class Answer(msgspec.Struct):
             report=msgspec.convert(health.get("member"), Report | None),
             wall_ms=health.get("wallMillis"),
             cluster_id=health.get("clusterId", ""),
+            settings=health.get("settings", {}),
         )
 
     @property

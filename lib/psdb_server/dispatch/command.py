@@ -23,6 +23,7 @@ from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.declarations.model import Declaration
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.node_base import NodeBase
+from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -120,6 +121,11 @@ class Request(Struct, typing.Generic[NodeT_co]):
         """The versions that a router has attached, in this process or on the wire."""
         routed: RoutingMetadata | None = self.message.routed or self.generic.routed
         return routed
+
+    @property
+    def is_from_server(self) -> bool:
+        """Whether another server of the deployment has sent it, rather than a client."""
+        return self.connection.kind is PeerKind.SERVER or bool(self.message.internal)
 
     @property
     def log(self) -> Logger:

@@ -31,7 +31,6 @@ from psdb_server.declarations.table import DECLARATIONS, declaration_of
 from psdb_server.dispatch.command import Handler, Request
 from psdb_server.prepared.field_lists import has_only_fields
 from psdb_wire.channel import LocalChannel
-from psdb_wire.states import PeerKind
 
 V8_0, V8_3 = Version.V8_0, Version.V8_3
 _NULL: Final = b"\x0a"
@@ -157,7 +156,7 @@ def checking_queries(run: Handler) -> Handler:
 
 def _clients_command(request: Request) -> Document | None:
     """Return the command that a client runs or explains, or None if a server has sent it."""
-    if request.connection.kind is PeerKind.SERVER or request.message.internal:
+    if request.is_from_server:
         return None
     explained = request.target if request.command.name == "explain" else None
     return {**explained, **request.body} if type(explained) is dict and explained else request.body

@@ -5,6 +5,7 @@ in MongoDB, a cluster takes over the parameters of its first shard, so that a co
 
 The config server does this before it registers the shard, so that an interruption leaves no shard
 with other settings. The router repeats it afterward, for a setting that was changed in between.
+`addShard` of a registered shard thereby resets a copy that differs.
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ from psdb_base.documents.values import Document
 from psdb_wire.connectors import Peer
 
 _NEVER_SET: Final = Timestamp(0, 0)
+_MAJORITY: Final[Document] = {"writeConcern": {"w": "majority"}}
+"""The default write concern, which the command replaces, may be unattainable."""
 
 
 async def align_settings(config: Peer, shard: Peer, *, is_first: bool) -> None:
@@ -43,7 +46,7 @@ async def _align_concerns(config: Peer, shard: Peer) -> None:
         if "global" in (wanted[f"{name}Source"], own[f"{name}Source"])
     }
     if concerns:
-        await shard.command("admin", {"setDefaultRWConcern": 1, **concerns})
+        await shard.command("admin", {"setDefaultRWConcern": 1, **concerns, **_MAJORITY})
 
 
 async def _align_parameters(config: Peer, shard: Peer, *, is_first: bool) -> None:

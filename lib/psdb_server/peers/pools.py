@@ -1,4 +1,4 @@
-"""Settings and statistics common to all connection pools of a router."""
+"""Settings and statistics common to all connection pools of a server."""
 
 from __future__ import annotations
 

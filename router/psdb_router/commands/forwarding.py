@@ -35,8 +35,8 @@ from psdb_router.commands.routed.writes import (
 from psdb_router.server import Router
 from psdb_router.transactions.sessions import with_body
 from psdb_router.writes.statements import Result
-from psdb_server.arguments.namespaces import BUCKETS, reads_statistics, series_name
-from psdb_server.auth.targets import placed_as
+from psdb_server.arguments.namespaces import BUCKETS, series_name
+from psdb_server.auth.targets import means_series, placed_as
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.command import Command, Handler, Request
 from psdb_server.dispatch.error_labels import SNAPSHOT_CODES, STALE_CODES, after_effect
@@ -117,7 +117,7 @@ async def _answer(request: Request[Router], route: Route, number: int = 1) -> An
     """Run a command; if it reads a view on sharded collections, run the equivalent pipeline."""
     name = request.target if type(request.target) is str and not route.database_level else ""
     if name.startswith(BUCKETS):
-        if reads_statistics(request.body):
+        if means_series(request):
             name = await _resolve_buckets(request, name)
         name = placed_as(route, name)
     router, attempt = request.node, partial(_attempt, request, route, name)
@@ -144,11 +144,16 @@ async def _answer(request: Request[Router], route: Route, number: int = 1) -> An
 
 
 async def _resolve_buckets(request: Request[Router], name: str) -> str:
-    """Redirect a request to the time series itself, unless the primary shard has all of it."""
-    series = series_name(name)
-    placement = await request.node.routing.find(request.db, series)
-    chunk_map = placement if isinstance(placement, ChunkMap) else placement.moved
-    if chunk_map is None or "timeseriesFields" not in chunk_map.row:
+    """Redirect a request to the time series itself, unless it only reads the primary shard."""
+    routing, series, writes = request.node.routing, series_name(name), request.command.writes
+    # No version check would keep a write from an ordinary collection that has replaced the series.
+    placement = await (routing.find_latest if writes else routing.find)(request.db, series)
+    is_series = isinstance(placement, ChunkMap) and "timeseriesFields" in placement.row
+    if isinstance(placement, Target) and (writes or placement.moved is not None):
+        listing = {"listCollections": 1, "filter": {"name": series, "type": "timeseries"}}
+        reply = await placement.channel.command(request.db, listing)
+        is_series = bool(reply["cursor"]["firstBatch"])
+    if not is_series:
         return name
     request.target, request.body = series, request.body | {request.command.name: series}
     request.message = with_body(request.message, request.body)

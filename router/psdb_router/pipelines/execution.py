@@ -57,6 +57,7 @@ from psdb_router.reads.batches import snapshot_time
 from psdb_router.reads.collection_options import options_of
 from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
 from psdb_router.writes.sharded_writes import ShardedWriter
+from psdb_server.arguments.namespaces import BUCKETS, series_name
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
@@ -294,6 +295,8 @@ class RouterForeign:
         placement = await self._ports.routing.find(self._db, self._name)
         if isinstance(placement, ChunkMap):
             return True
+        if self._name.startswith(BUCKETS):  # they list indexes, but are read as a view
+            return False
         return not placement.is_foreign and bool(await self._ports.indexes.of(self._db, self._name))
 
     async def _command(self, pipeline: Pipeline, env: Env) -> Document:
@@ -443,7 +446,7 @@ async def _open_anywhere(
     """Open a `find` cursor on every shard that the filter targets."""
 
     async def attempt() -> list[ShardCursor]:
-        placement = await ports.routing.find(db, name)
+        placement = await ports.routing.find(db, series_name(name))
         shards = []
         if isinstance(placement, ChunkMap):
             body = {**command, "$db": db}
@@ -452,7 +455,7 @@ async def _open_anywhere(
             command.update(ACCEPTS_FRAGMENTS)  # the results of a view do not show its work
         return await _open_on(ports, placement, shards, db, command, work)
 
-    return await _retried(ports, db, name, attempt)
+    return await _retried(ports, db, series_name(name), attempt)
 
 
 def _retried(

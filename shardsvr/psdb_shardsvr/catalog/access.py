@@ -28,7 +28,12 @@ from psdb_shardsvr.catalog.collections import (
     not_on_view,
     private_collection,
 )
-from psdb_shardsvr.catalog.derived_collections import STARTUP_LOG, startup_log, system_views
+from psdb_shardsvr.catalog.derived_collections import (
+    STARTUP_LOG,
+    buckets_view,
+    startup_log,
+    system_views,
+)
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
@@ -111,12 +116,8 @@ class CollectionAccess:
     def get(self, op: Operation, db: str, name: str) -> Collection | None:
         """Return the collection that a name refers to for an operation, or None."""
         found = self.latest(op, db, name)
-        # To the commands that would change it, `system.views` does not exist.
-        if name == VIEWS and declared(op.name).kind is Kind.READ:
-            return system_views(db, self._storage.collections(db))
-        if found is None and (db, name) == (LOCAL, STARTUP_LOG):
-            if declared(op.name).kind is Kind.READ:
-                return startup_log(self._startup_entry())
+        if found is None and (derived := self.derived(op, db, name)) is not None:
+            return derived
         if op.snapshot is None:
             return found
         if op.name in WRITES:
@@ -125,6 +126,18 @@ class CollectionAccess:
             if Restriction.CAPPED_SNAPSHOT.applies(version := self._parameters.version):
                 raise Restriction.CAPPED_SNAPSHOT.error(Code.SNAPSHOT_UNAVAILABLE, version)
         return self._snapshots.for_read(op.snapshot, f"{db}.{name}", found)
+
+    def derived(self, op: Operation, db: str, name: str) -> Collection | None:
+        """Return a collection that is not stored. A command that changes it finds none."""
+        command = declared(op.name)
+        if command.kind is not Kind.READ and not command.inspects:
+            return None
+        if name == VIEWS:
+            return system_views(db, self._storage.collections(db))
+        if (db, name) == (LOCAL, STARTUP_LOG):
+            return startup_log(self._startup_entry())
+        series = self._catalog.series_of(db, name)
+        return None if series is None else buckets_view(series)
 
     def _to_write(self, op: Operation, db: str, name: str) -> Collection | None:
         """Return the collection that a write changes. Only a transaction writes to a snapshot."""

@@ -1,4 +1,4 @@
-"""`system.views` and `local.startup_log`, which are not stored but derived for each read."""
+"""`system.views`, `system.buckets.*` and `local.startup_log`, which are derived for each read."""
 
 from __future__ import annotations
 
@@ -26,6 +26,13 @@ def system_views(db: str, collections: list[Collection]) -> Collection | None:
     return _derived(db, VIEWS, {}, rows, seed=db) if rows else None
 
 
+def buckets_view(series: Collection) -> Collection:
+    """Return the buckets of a time series, as a view that packs its measurements."""
+    pipeline = [{"$_internalPackBuckets": _bucket_options(series)}]
+    options = {"viewOn": series.name, "pipeline": pipeline, **_collation(series)}
+    return make_collection(series.db, BUCKETS + series.name, series.uuid, options)
+
+
 def startup_log(entry: Document) -> Collection:
     """Return `local.startup_log`. It has only the current start, so that a start writes nothing."""
     return _derived(LOCAL, STARTUP_LOG, _STARTUP_LOG_OPTIONS, [entry], seed=entry["_id"])
@@ -50,8 +57,15 @@ def _definition(c: Collection) -> Document:
     if c.is_view:
         row = {"viewOn": options["viewOn"], "pipeline": options.get("pipeline", [])}
     else:
-        series = options["timeseries"]
-        unpack = {name: series[name] for name in _UNPACKED_OPTIONS if name in series}
-        row = {"viewOn": BUCKETS + c.name, "pipeline": [{"$_internalUnpackBucket": unpack}]}
-    collation = {"collation": options["collation"]} if "collation" in options else {}
-    return {"_id": c.ns, **row, **collation}
+        unpack = {"$_internalUnpackBucket": _bucket_options(c)}
+        row = {"viewOn": BUCKETS + c.name, "pipeline": [unpack]}
+    return {"_id": c.ns, **row, **_collation(c)}
+
+
+def _bucket_options(series: Collection) -> Document:
+    options = series.options["timeseries"]
+    return {name: options[name] for name in _UNPACKED_OPTIONS if name in options}
+
+
+def _collation(c: Collection) -> Document:
+    return {"collation": c.options["collation"]} if "collation" in c.options else {}

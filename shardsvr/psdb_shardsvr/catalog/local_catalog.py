@@ -14,9 +14,10 @@ from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import yield_point
 from psdb_query.stages.namespaces import foreign_names
 from psdb_query.stored_definitions import upgraded
-from psdb_server.arguments.namespaces import check_new_collection_name
+from psdb_server.arguments.namespaces import BUCKETS, check_new_collection_name, series_name
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_on_view
+from psdb_shardsvr.catalog.derived_collections import buckets_view
 from psdb_shardsvr.catalog.timeseries import first_index
 from psdb_shardsvr.concurrency.write_timeout import cancel_on_timeout, waiting
 from psdb_shardsvr.core.storage import Storage
@@ -146,12 +147,24 @@ class LocalCatalog:
             after = records[-1].rid
         return documents
 
+    def series_of(self, db: str, name: str) -> Collection | None:
+        """Return the time series whose buckets have this name, or None."""
+        if not name.startswith(BUCKETS):
+            return None
+        found = self._storage.collection(db, series_name(name))
+        return found if found is not None and found.is_timeseries else None
+
+    def readable(self, db: str, name: str) -> Collection | None:
+        """Return a collection or view. To a reader, the buckets of a time series are a view."""
+        series = self.series_of(db, name)
+        return self._storage.collection(db, name) if series is None else buckets_view(series)
+
     def view_sources(self, ns: str) -> list[str]:
         """Return the collections and views that a view reads, at any depth. Others have none."""
         found = [ns]
         for each in found:
             db, _, name = each.partition(".")
-            if (view := self._storage.collection(db, name)) is not None and view.is_view:
+            if (view := self.readable(db, name)) is not None and view.is_view:
                 joined = foreign_names(upgraded(view.options.get("pipeline", [])), db)
                 sources = map(".".join, [(db, view.options["viewOn"]), *joined])
                 found += [source for source in dict.fromkeys(sources) if source not in found]
@@ -180,7 +193,7 @@ class LocalCatalog:
             pipeline = [*upgraded(current.options.get("pipeline", [])), *pipeline]
             if pipeline and "$collStats" in pipeline[0]:
                 return name, pipeline, collation  # it describes its source, even if that is a view
-            current = self._storage.collection(db, name)
+            current = self.readable(db, name)
         raise MongoError(
             Code.VIEW_DEPTH_LIMIT_EXCEEDED,
             f"View depth too deep or view cycle detected; maximum depth is {VIEW_DEPTH_MAX}",

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.namespaces import (
-    BUCKETS,
-    check_collection_name,
-    reads_statistics,
-    series_name,
-)
+from psdb_query.stages.events.change_stream import is_change_stream
+from psdb_server.arguments.namespaces import BUCKETS, check_collection_name
+from psdb_server.auth.targets import means_series
+from psdb_server.declarations.model import Kind
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.collections import PROFILE, VIEWS, check_writable_name, not_on_view
 from psdb_shardsvr.member import Member
@@ -35,20 +33,22 @@ def name_of(request: Request[Member]) -> str:
 
 
 def _without_buckets(request: Request[Member], name: str) -> str:
-    """Return the time series whose statistics stand for those of its buckets.
+    """Return the time series if a request on its buckets applies to that, or else `name`.
 
-    Raises CommandNotSupported (115) for any other use of the buckets.
+    Raises CommandNotSupported (115) for a change of single buckets, or a stream of their changes.
     """
-    db = request.db
-    collection = request.node.storage.collection(db, series_name(name))
-    if collection is not None and collection.is_timeseries:
-        if reads_statistics(request.body):
-            return collection.name
-        raise MongoError(
-            Code.COMMAND_NOT_SUPPORTED,
-            f"PSDB keeps measurements without buckets: use {collection.ns} instead of {db}.{name}",
-        )
-    return name
+    db, command = request.db, request.command
+    if (series := request.node.catalog.series_of(db, name)) is None:
+        return name
+    # A router renames a write itself, since the versions that it sends must be those of the series.
+    if means_series(request) and not (command.writes and request.routed):
+        return series.name
+    if command.kind is Kind.READ and not is_change_stream(request.args.get("pipeline", [])):
+        return name
+    raise MongoError(
+        Code.COMMAND_NOT_SUPPORTED,
+        f"PSDB keeps measurements without buckets: use {series.ns} instead of {db}.{name}",
+    )
 
 
 def find_collection(request: Request[Member]) -> Collection | None:

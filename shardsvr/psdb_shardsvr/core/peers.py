@@ -9,6 +9,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_wire.connectors import Connectors, Peer, statistics_of
 from psdb_wire.identity import CONFIG_SERVERS
+from psdb_wire.pool import ConnectionPool
 from psdb_world.hybrid_clock import HybridClock
 
 
@@ -30,6 +31,9 @@ class ClusterPeers:
         """Return the client for a shard or the config servers. The shard "" is any server."""
         self._peers.introduce(self._identity.cluster_id)
         return self._peers.to(host, self.shard_at(host) if shard is None else shard)
+
+    def pools(self) -> list[ConnectionPool]:
+        return [pool for peer in self._peers.all() for pool in peer.pools()]
 
     def statistics(self) -> Document:
         return statistics_of(self._peers.all())

@@ -58,7 +58,7 @@ def sections(
             "name": "psdb",
             "supportsCommittedReads": True,
             "supportsSnapshotReadConcern": True,
-            "readOnly": False,
+            "readOnly": engine.world.disk.is_read_only,
             "persistent": True,
             "backupCursorOpen": False,
             "durability": durability,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from bson.timestamp import Timestamp
@@ -14,7 +14,7 @@ from psdb_server.arguments.generic_values import Generic
 from psdb_server.auth.grants import BYPASS_MAX_TIME
 from psdb_server.auth.resources import Privilege
 from psdb_server.auth.targets import targets_of
-from psdb_server.declarations.model import Kind
+from psdb_server.declarations.model import Kind, Role
 from psdb_server.declarations.table import WRITES, names_where
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
@@ -59,7 +59,9 @@ class Admissions:
         epoch: MetadataEpoch,
         local: LocalDatabase,
         identity: ShardIdentity,
+        cluster_role: Callable[[], Role | None],
     ) -> None:
+        self._cluster_role = cluster_role
         self._identity = identity
         self._storage = storage
         self._replica_set = replica_set
@@ -107,6 +109,16 @@ class Admissions:
         else:
             code, message = Code.BAD_VALUE, "cannot use 'w' > 1 when a host is not replicated"
         return MongoError(code, message) if self._identity.shard_name is None else None
+
+    def cluster_setting(self, request: Request) -> None:
+        """Refuse a direct client, which would see or change only one copy of the setting."""
+        command, role = request.command, self._cluster_role()
+        if role is not None and role in command.routed_on and not request.is_from_server:
+            raise MongoError(
+                command.unrouted_code,
+                f"'{command.name}' is not supported on the members of a sharded cluster. Run it on "
+                "a router (mongos)",
+            )
 
     def read_time(self, request: Request) -> Awaitable[None] | None:
         concern = request.generic.read_concern

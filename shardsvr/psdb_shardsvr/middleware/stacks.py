@@ -85,6 +85,15 @@ def _standalone_step(admissions: Admissions) -> Admission:
     return DeclaredAdmission("standalone", admissions.standalone, no_op=no_op)
 
 
+def _setting_step(admissions: Admissions) -> Admission:
+    return DeclaredAdmission(
+        "cluster setting",
+        admissions.cluster_setting,
+        lambda command: bool(command.routed_on),
+        no_op=NoOp(because="the fast path serves no command for a setting"),
+    )
+
+
 def _departure_step(admissions: Admissions) -> Admission:
     no_op = NoOp(per_epoch=admissions.is_staying)
     return DeclaredAdmission(
@@ -139,6 +148,7 @@ def command_stack(
     return DeclaredStack(
         (
             *primary,
+            _setting_step(admissions),
             DeclaredAdmission(
                 "read time", admissions.read_time, no_op=NoOp(admissions.has_read_time)
             ),

@@ -1,35 +1,26 @@
 """Conversion between measurements and MongoDB's buckets, for `mongodump` and `mongorestore`.
 
 PSDB stores measurements individually. A full scan of `system.buckets.NAME` packs them into buckets
-on the fly, and a bucket inserted there is unpacked.
+on the fly, each shard its own, and a bucket inserted there is unpacked. To any other read, the
+buckets are a view of the time series (`derived_collections.buckets_view`).
 """
 
 from __future__ import annotations
 
-import zlib
-from collections.abc import Iterable
 from typing import Any, Final
 
-from bson.datetime_ms import DatetimeMS
-from bson.objectid import ObjectId
-
-from psdb_base.documents import order
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec, bson_column
 from psdb_base.errors import Code, MongoError
+from psdb_query.numeric import to_double
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
+from psdb_query.stages.series.packing import BUCKET_VERSION, COUNT_MAX, Packer
 from psdb_server.arguments.namespaces import BUCKETS, series_name
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_store.records.collection import Collection
 
-COUNT_MAX: Final = 1000
-"""The maximum number of measurements per bucket (MongoDB's `timeseriesBucketMaxCount`)."""
-BYTES_MAX: Final = 125 * 1024
-OPEN_MAX: Final = 100
-"""The maximum number of buckets that are filled at the same time."""
-_VERSION: Final = 1
 _COMPRESSED_VERSIONS: Final = (2, 3)
 _DECOMPRESSED_VALUES_MAX: Final = 1_000_000
 _DECOMPRESSED_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -58,7 +49,7 @@ _READS_ALL: Final = frozenset(
 def time_series_of(collections: CollectionAccess, request: Request) -> Collection | None:
     """Return the time series collection whose buckets a command targets, or None.
 
-    A filtered read also returns None, and is rejected later.
+    A read that is not a full scan also returns None.
     """
     name = request.target
     if type(name) is not str or not name.startswith(BUCKETS):
@@ -105,83 +96,6 @@ class BucketSource:
         await self._source.close()
 
 
-class Packer:
-    """Groups measurements into buckets by metadata value and time span.
-
-    `options` is the collection's `timeseries` option.
-    """
-
-    def __init__(self, options: Document, shard: str) -> None:
-        self._time = options["timeField"]
-        self._meta = options.get("metaField")
-        self._span_ms = 1000 * options["bucketMaxSpanSeconds"]
-        self._open: dict[tuple[bytes, int], list[Document]] = {}
-        self._bytes: dict[tuple[bytes, int], int] = {}
-        self._made = zlib.crc32(shard.encode()) << 32  # the shards of a dump must not repeat an id
-
-    def add(self, measurements: Iterable[Document]) -> list[Document]:
-        """Add measurements, and return the buckets that became full."""
-        full = []
-        for measurement in measurements:
-            meta = measurement.get(self._meta, MISSING) if self._meta else MISSING
-            known = b"" if meta is MISSING else bson_codec.encode({"": meta})
-            key = known, int(measurement[self._time]) // self._span_ms
-            self._open.setdefault(key, []).append(measurement)
-            size = self._bytes.get(key, 0) + len(bson_codec.encode(measurement))
-            self._bytes[key] = size
-            if len(self._open[key]) == COUNT_MAX or size > BYTES_MAX:
-                full.append(self._close(key))
-            elif len(self._open) > OPEN_MAX:
-                full.append(self._close(next(iter(self._open))))
-        return full
-
-    def rest(self) -> list[Document]:
-        """Close and return the remaining buckets."""
-        return [self._close(key) for key in list(self._open)]
-
-    def _close(self, key: tuple[bytes, int]) -> Document:
-        rows = self._open.pop(key)
-        del self._bytes[key]
-        self._made += 1
-        columns: dict[str, Document] = {}
-        low: Document = {}
-        high: Document = {}
-        for number, row in enumerate(rows):
-            for name, value in row.items():
-                if name != self._meta:
-                    columns.setdefault(name, {})[str(number)] = value
-                    low[name] = _extreme(low.get(name, MISSING), value, -1)
-                    high[name] = _extreme(high.get(name, MISSING), value, 1)
-        first_ms = int(low[self._time]) // 60_000 * 60_000
-        low[self._time] = DatetimeMS(first_ms)
-        mark = (first_ms // 1000 & 0xFFFFFFFF).to_bytes(4, "big") + self._made.to_bytes(8, "big")
-        bucket: Document = {
-            "_id": ObjectId(mark),
-            "control": {"version": _VERSION, "min": low, "max": high},
-        }
-        if self._meta and self._meta in rows[0]:
-            bucket["meta"] = rows[0][self._meta]
-        return {**bucket, "data": columns}
-
-
-def _extreme(known: Any, value: Any, sign: int) -> Any:
-    """Return the minimum or maximum of two values, per element for documents and arrays."""
-    if known is MISSING:
-        return value
-    if type(known) is dict and type(value) is dict:
-        return {
-            name: _extreme(known.get(name, MISSING), value[name], sign)
-            if name in value
-            else known[name]
-            for name in {**known, **value}
-        }
-    if type(known) is list and type(value) is list:
-        longer = known if len(known) > len(value) else value
-        both = [_extreme(a, b, sign) for a, b in zip(known, value, strict=False)]
-        return both + longer[len(both) :]
-    return value if order.compare(value, known) * sign > 0 else known
-
-
 def unpacked(raw: bytes, options: Document) -> list[bytes]:
     """Return the measurements of a bucket. Raises MongoError if it is malformed."""
     bucket = bson_codec.decode(raw)
@@ -190,7 +104,7 @@ def unpacked(raw: bytes, options: Document) -> list[bytes]:
         raise MongoError(Code.DOCUMENT_VALIDATION_FAILURE, "Document failed validation")
     if control.get("version") in _COMPRESSED_VERSIONS:
         columns = _decompressed(columns)
-    elif control.get("version") != _VERSION:
+    elif control.get("version") != BUCKET_VERSION:
         raise MongoError(Code.DOCUMENT_VALIDATION_FAILURE, "Document failed validation")
     times = columns.get(options["timeField"])
     if type(times) is not dict or any(type(column) is not dict for column in columns.values()):
@@ -225,3 +139,25 @@ def _decompressed(columns: Document) -> Document:
                 raise MongoError(Code.BAD_VALUE, "the bucket is too large when decompressed")
         result[name] = bson_codec.decode(bson_column.document_of(rows))
     return result
+
+
+def index_of_buckets(spec: Document, options: Document) -> Document:
+    """Return an index of a time series as MongoDB defines it on the buckets.
+
+    A partial filter remains only in `originalSpec`.
+    """
+    meta = options.get("metaField")
+    key: Document = {}
+    is_reversible = "partialFilterExpression" not in spec
+    for path, kind in spec["key"].items():
+        if path.partition(".")[0] == meta:
+            key["meta" + path.removeprefix(meta)] = kind
+            continue
+        is_reversible &= path == options["timeField"]
+        if type(kind) is str:
+            key[f"data.{path}"] = f"{kind}_bucket"
+        else:
+            sides = ("min", "max") if to_double(kind) > 0 else ("max", "min")
+            key |= {f"control.{side}.{path}": kind for side in sides}
+    result = {name: value for name, value in spec.items() if name != "partialFilterExpression"}
+    return result | {"key": key} | ({} if is_reversible else {"originalSpec": spec})

@@ -14,6 +14,7 @@ class TransactionMetrics(Struct):
 
     Attributes:
         running: The number of transactions that have a running command.
+        micros: The total duration of the finished transactions.
         prepared, prepared_committed, prepared_aborted: Prepared transactions and their outcomes.
     """
 
@@ -21,18 +22,24 @@ class TransactionMetrics(Struct):
     committed: int = 0
     aborted: int = 0
     running: int = 0
+    micros: int = 0
     prepared: int = 0
     prepared_committed: int = 0
     prepared_aborted: int = 0
 
-    def ended(self, *, committed: bool, prepared: bool) -> None:
+    def ended(self, seconds: float, *, committed: bool, prepared: bool) -> None:
         """Count a finished transaction."""
+        self.micros += int(seconds * 1_000_000)
         if committed:
             self.committed += 1
             self.prepared_committed += prepared
         else:
             self.aborted += 1
             self.prepared_aborted += prepared
+
+    def latencies(self) -> Document:
+        """Return the row of transactions in `opLatencies`."""
+        return {"latency": Int64(self.micros), "ops": Int64(self.committed + self.aborted)}
 
     def describe(self, counters: Counters) -> Document:
         """Return the `transactions` section."""

@@ -326,7 +326,9 @@ class Transactions:
         """Count a finished transaction, and log it if it was slow."""
         reporting.log_slow(self._log, self._world.clock, self._slow_ms(), transaction)
         self.metrics.ended(
-            committed=transaction.is_committed, prepared=transaction.work.prepared is not None
+            self._world.clock.monotonic() - transaction.began,
+            committed=transaction.is_committed,
+            prepared=transaction.work.prepared is not None,
         )
 
     def _expire(self, transaction: SessionTransaction) -> None:

@@ -38,7 +38,18 @@ def test_listed_as_time_series(db: Any, weather: Any) -> None:
     }
     assert rows["system.buckets.weather"]["type"] == "collection"
     assert weather.index_information() == {"m_1_t_1": {"v": 2, "key": [("m", 1), ("t", 1)]}}
-    assert code_of(db["system.buckets.weather"].find_one) == 115
+    bucket = db["system.buckets.weather"].find_one({"meta.sensor": 1})
+    assert bucket in db["system.buckets.weather"].find().to_list()
+    assert code_of(db["system.buckets.weather"].delete_many, {"_id": bucket["_id"]}) == 115
+
+
+def test_emptying_or_dropping_the_buckets_applies_to_the_series(db: Any, weather: Any) -> None:
+    for _ in range(3):  # a repeated request may take the fast path
+        weather.insert_one({"t": START})
+        db["system.buckets.weather"].delete_many({})
+        assert weather.count_documents({}) == 0
+    db["system.buckets.weather"].drop()
+    assert db.list_collection_names() == []
 
 
 def test_finding_by_time_and_metadata(weather: Any) -> None:

@@ -64,7 +64,12 @@ def outcomes(db):
 def test_every_stage_with_input_has_an_example():
     names = {name for name, row in STAGES.items() if row.module and not row.source}
     left = names - {name for example in EXAMPLES for name in example}
-    assert left == {"$_internalRank", "$_internalUnwrapScore", "$changeStreamSplitLargeEvent"}
+    assert left == {
+        "$_internalPackBuckets",
+        "$_internalRank",
+        "$_internalUnwrapScore",
+        "$changeStreamSplitLargeEvent",
+    }
 
 
 @pytest.mark.workload

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from psdb.recovery.backup_files import clear
 from psdb_base.errors import MongoError
+from psdb_server.dispatch.command import Request
 from psdb_shardsvr.replication import heartbeats
 from psdb_store.files.inventory import take_inventory
 from sim.client import SimClient
@@ -499,6 +500,22 @@ test_the_default_concern_of_a_set = remedy("unmetWriteConcern")(unmet_write_conc
 test_the_default_concern_of_a_cluster = remedy(
     "unmetWriteConcern", shape=Shape({"rs0": THREE, "config": THREE})
 )(unmet_write_concern)
+
+
+@remedy("differingSettings", shape=Shape({"rs0": [{}], "config": [{}]}))
+async def test_settings_that_an_earlier_release_accepted_on_a_shard(incident, one):
+    query = {"find": "docs", "filter": {}, "$db": DB}
+    commands = (
+        {"setClusterParameter": {"defaultMaxTimeMS": {"readOperations": 1}}},
+        {"setQuerySettings": query, "settings": {"reject": True}},
+        {"setDefaultRWConcern": 1, "defaultWriteConcern": {"w": 3}, "writeConcern": {"w": 1}},
+    )
+    with mock.patch.object(Request, "is_from_server", new=True):
+        for command in commands:
+            await admin(one, command)
+    await incident.paste("differingSettings", writable=False)
+    reply = await admin(incident.entry, {"getClusterParameter": "defaultMaxTimeMS"})
+    assert reply["clusterParameters"][0]["readOperations"] == 0
 
 
 @remedy("writesBlocked", shape=TWO_SHARDS)

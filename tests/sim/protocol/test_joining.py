@@ -7,6 +7,7 @@ from functools import partial
 
 import pytest
 
+from psdb_shardsvr.catalog.settings import default_concern
 from sim.operations.scripted import DB, A, B, C, scripted
 from sim.protocol.steps import Transaction, client_of, drained, fail_point, is_waiting, numbered
 from sim.workloads.sharded import CONFIG, PORT
@@ -149,7 +150,7 @@ async def test_a_joining_set_and_its_cluster_agree_on_settings(cluster, is_first
         assert row["preAndPostImages"] == {"expireAfterSeconds": 5 if is_first else "off"}
         shapes = await ask(aggregate=1, pipeline=[{"$querySettings": {}}], cursor={})
         assert len(shapes["cursor"]["firstBatch"]) == is_first
-        assert (await ask(getDefaultRWConcern=1))["defaultReadConcern"] == {"level": "local"}
+    assert default_concern(new.member.settings, "defaultReadConcern") == {"level": "local"}
     await cluster.admin(enableSharding="there", primaryShard="new")
     assert (await cluster.reply("there", insert="c", documents=[{}])).get("n") == 1
 
@@ -160,8 +161,7 @@ async def test_a_set_joins_although_it_cannot_yet_satisfy_the_default_write_conc
     await cluster.admin(setDefaultRWConcern=1, defaultWriteConcern={"w": 2}, writeConcern={"w": 1})
     new = await cluster.other_set("new")
     assert (await cluster.admin(**adding(new)))["shardAdded"] == "new"
-    concerns = await cluster.direct(new).command("admin", {"getDefaultRWConcern": 1})
-    assert concerns["defaultWriteConcern"]["w"] == 2
+    assert default_concern(new.member.settings, "defaultWriteConcern")["w"] == 2
 
 
 @pytest.mark.parametrize("shard", [B, "config"])

@@ -46,7 +46,22 @@ async def test_a_dump_of_buckets_has_each_measurement_once(cluster, is_sharded):
     assert sorted(bucket["meta"] for bucket in buckets) == list(range(6))
     assert len({bucket["_id"] for bucket in buckets}) == 6
     assert (await cluster.data(count=name))["n"] == 1 + is_sharded
-    assert (await cluster.reply(DB, find=name, filter={"meta": 1}))["code"] == 115
+    found = await drained(stale, await stale.command(DB, {"find": name, "filter": {"meta": 4}}))
+    assert [bucket["meta"] for bucket in found] == [4]
+    await cluster.data(createIndexes="t", indexes=[{"key": {"k.a": 1}, "name": "a"}])
+    listed = await drained(stale, await stale.command(DB, {"listIndexes": name}))
+    assert listed[-1]["key"] == {"meta.a": 1}
+    assert (await stale.command(DB, {"dataSize": f"d.{name}"}))["numObjects"] >= 6
+    joining = [{"$lookup": {"from": name, "pipeline": [], "as": "all"}}]
+    await cluster.data(insert="c", documents=[{}])
+    (joined,) = await drained(
+        stale, await stale.command(DB, {"aggregate": "c", "pipeline": joining, "cursor": {}})
+    )
+    assert len(joined["all"]) == 6
+    await stale.command(DB, {"delete": name, "deletes": [{"q": {}, "limit": 0}]})
+    assert (await cluster.data(count="t"))["n"] == 0
+    await stale.command(DB, {"drop": name})
+    assert await cluster.config("collections", _id="d.t") == []
 
 
 @pytest.mark.workload

@@ -38,7 +38,8 @@ async def health(request: Request[Router]) -> Reply:
     """Return the findings. With `check`, each set's primary also commits a no-op."""
     router = request.node
     clocks = {router.host: router.world.clock.now_ms()}
-    of_set = partial(_of_set, router, clocks, check=request.args.get("check", False))
+    settings: dict[Shard, Document] = {}
+    of_set = partial(_of_set, router, clocks, settings, check=request.args.get("check", False))
     # The refresh waits if the config servers are down, so the known sets are asked meanwhile.
     known = router.routing.channels()
     own, results = await asyncio.gather(_refresh(router), asyncio.gather(*map(of_set, known)))
@@ -46,6 +47,7 @@ async def health(request: Request[Router]) -> Reply:
     sets = [result for one, result in zip(known, results, strict=True) if one in current]
     sets += await asyncio.gather(*(of_set(one) for one in current if one not in known))
     own += of_server(router, router.host)
+    own += _differing_settings(router, settings)
     usual_ms = sorted(clocks.values())[len(clocks) // 2]  # this router's may be the wrong one
     own += verdict.wrong_clocks(clocks, usual_ms, "most servers")
     found = [one.with_setting_command(router.host) for _, some in sets for one in some]
@@ -70,9 +72,14 @@ async def _refresh(router: Router) -> list[Finding]:
 
 
 async def _of_set(
-    router: Router, clocks: dict[str, int], channel: Shard, *, check: bool
+    router: Router,
+    clocks: dict[str, int],
+    settings: dict[Shard, Document],
+    channel: Shard,
+    *,
+    check: bool,
 ) -> tuple[bool, list[Finding]]:
-    """Return whether a set is writable, and its findings. Add its members' `clocks`."""
+    """Return whether a set is writable, and its findings. Add its `clocks` and `settings`."""
     channel.follow()  # starts the monitors of a set that has had no request
     if not channel.pools():  # it runs in this process
         reply = await channel.command("admin", {"psdbHealth": 1, "check": check})
@@ -83,6 +90,7 @@ async def _of_set(
     answers = await _survey(router, channel, check=check)
     is_writable, found, members = verdict.reach(answers, is_shard=True)
     clocks |= {one.address: one.wall_ms for one in members if one.wall_ms}
+    settings[channel] = next((one.settings for one in members if one.is_primary), {})
     if members and (refused := _refused_time(router, members[0])):
         is_writable, found = False, [refused, *found]
     if channel is router.routing.config.channel and router.routing.cluster_id is None:
@@ -94,6 +102,30 @@ async def _of_set(
     if not is_writable and (is_silent or all(one.severity != ERROR for one in found)):
         found.insert(0, reachability.no_primary(router.routing, channel))
     return is_writable, [_through(router, one) for one in found]
+
+
+def _differing_settings(router: Router, settings: dict[Shard, Document]) -> list[Finding]:
+    """Report the shards whose copy of the cluster's settings is not the config servers'."""
+    routing, found = router.routing, []
+    wanted = settings.get(routing.config.channel, {})
+    for channel, own in settings.items():
+        # A server of another release may report other settings, or none.
+        names = [name for name, value in own.items() if wanted.get(name, value) != value]
+        if names and (shard := routing.name_of(channel)):
+            cause = f"its settings differ from the cluster's: {', '.join(names)}"
+            remedy = "Add the shard again, which only resets its settings"
+            command = findings.admin_command(addShard=routing.host_of(shard), name=shard)
+            found.append(
+                Finding(
+                    Kind.DIFFERING_SETTINGS,
+                    shard,
+                    cause,
+                    remedy,
+                    command=command,
+                    run_on=router.host,
+                )
+            )
+    return found
 
 
 def _refused_time(router: Router, member: Answer) -> Finding | None:

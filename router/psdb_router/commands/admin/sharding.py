@@ -39,7 +39,7 @@ async def on_config(request: Request[Router]) -> Document:
     await router.routing.refresh_shards()
     if request.command.name == "addShard" and reply["shardAdded"] not in router.routing.engines:
         routing, shard = router.routing, await router.routing.shard(reply["shardAdded"])
-        await align_settings(routing.config.channel, shard, is_first=len(routing.joined) == 1)
+        await align_settings(routing.config.channel, shard, is_first=False)
     return without_times(reply)
 
 

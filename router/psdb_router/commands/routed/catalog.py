@@ -14,7 +14,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
 from psdb_base.scheduling.pausing import pausable
-from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_base.sharding.shard_versions import CONFIG_SHARD, RoutingMetadata
 from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
@@ -29,7 +29,7 @@ from psdb_router.commands.routed.aggregate import needs_router
 from psdb_router.passthrough import Passthrough, own_arguments
 from psdb_router.reads.explain import for_shards, merged, server_info, single_shard_explain
 from psdb_router.server import Router
-from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.arguments.namespaces import split_namespace, without_buckets
 from psdb_server.arguments.numbers import shortest
 from psdb_server.auth.targets import placed_as
 from psdb_server.dispatch.command import Request
@@ -58,7 +58,7 @@ async def run_on_shards(
     generic = passthrough.for_write() if request.command.write_concern else passthrough.for_read()
     channels = [await router.routing.shard(name) for name in names]
     versions = {name: chunk_map.routed(name) for name in names}
-    if request.target == chunk_map.ns:
+    if type(request.target) is str and without_buckets(request.target) == chunk_map.ns:
         versions = {
             name: RoutingMetadata.of_sources({chunk_map.ns: versions[name]}) for name in names
         }
@@ -341,10 +341,9 @@ async def coll_stats_sharded(request: Request[Router], chunk_map: ChunkMap) -> A
 async def db_stats(request: Request[Router]) -> Any:
     """Sum a database's statistics over the shards, and list each shard's under `raw`."""
     router, passthrough, db = request.node, Passthrough.of(request), request.db
-    if db in ("admin", "config", "local"):
-        targets = {"config": router.routing.config.channel}
-    else:
-        targets = dict(await router.routing.shards())
+    targets = {CONFIG_SHARD: router.routing.config.channel}
+    if db not in CONFIG_DATABASES:
+        targets = dict(await router.routing.shards()) or targets
         if db in router.routing.foreign_databases:
             primary = await router.routing.primary_target(db, create=False)
             targets = {primary.shard: primary.channel}
@@ -372,7 +371,7 @@ async def _forward_by_namespace(request: Request[Router], placement: Target) -> 
     """Forward a command whose first field is a whole namespace, with that one's versions."""
     routed = None
     if placement.routed is not None and not placement.is_foreign:
-        routed = RoutingMetadata.of_sources({request.target: placement.routed})
+        routed = RoutingMetadata.of_sources({without_buckets(request.target): placement.routed})
     return await request.node.forwarder.forward(request, placement.channel, routed)
 
 
@@ -381,7 +380,7 @@ async def data_size(request: Request[Router]) -> Any:
     router, body = request.node, request.body
     if type(request.target) is not str:
         return NotImplemented
-    ns_db, name = split_namespace(request.target)
+    ns_db, name = split_namespace(without_buckets(request.target))
     placement = await router.routing.find(ns_db, name)
     if not isinstance(placement, ChunkMap):
         return await _forward_by_namespace(request, placement)

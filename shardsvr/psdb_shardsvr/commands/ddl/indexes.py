@@ -25,6 +25,7 @@ from psdb_shardsvr.commands.ddl.replaced import repeated_if_replaced
 from psdb_shardsvr.commands.targets import existing_collection, find_collection, name_of
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.reads.buckets import index_of_buckets
 from psdb_store.indexes import specifications, text_geo_specifications
 from psdb_store.indexes.kinds import compile_partial
 from psdb_store.records.catalog import ID_INDEX_SPEC
@@ -368,15 +369,11 @@ async def list_indexes(request: Request[Member]) -> Reply:
     collection = find_collection(request)
     if collection is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"ns does not exist: {request.op.ns}")
-    collection = existing_collection(request)
-    rows = [describe_index(index) for index in collection.indexes.values()]
-    if collection.name == PROFILE:
-        rows = []  # MongoDB's profile collection has no `_id` index
-    if collection.is_clustered:
-        rows[0] = dict(collection.options["clusteredIndex"])
-        if "expireAfterSeconds" in collection.options:
-            rows[0]["expireAfterSeconds"] = int(collection.options["expireAfterSeconds"])
-        rows[0]["clustered"] = True
+    if (series := request.node.catalog.series_of(request.db, collection.name)) is not None:
+        specs, options = map(describe_index, series.indexes.values()), series.options["timeseries"]
+        rows = [index_of_buckets(spec, options) for spec in specs]
+    else:
+        rows = _listed_indexes(existing_collection(request))
     if request.args.get("includeIndexBuildInfo"):
         if request.args.get("includeBuildUUIDs"):
             raise MongoError(
@@ -386,6 +383,18 @@ async def list_indexes(request: Request[Member]) -> Reply:
             )
         rows = [{"spec": row} for row in rows]
     return await cursor_reply(request, collection.ns, rows)
+
+
+def _listed_indexes(collection: Collection) -> list[Document]:
+    rows = [describe_index(index) for index in collection.indexes.values()]
+    if collection.name == PROFILE:
+        rows = []  # MongoDB's profile collection has no `_id` index
+    if collection.is_clustered:
+        rows[0] = dict(collection.options["clusteredIndex"])
+        if "expireAfterSeconds" in collection.options:
+            rows[0]["expireAfterSeconds"] = int(collection.options["expireAfterSeconds"])
+        rows[0]["clustered"] = True
+    return rows
 
 
 def describe_index(index: Index) -> Document:

@@ -13,7 +13,9 @@ from psdb_base.errors import MongoError
 from psdb_server.commands import relay
 from psdb_server.diagnostics.findings import CHECK_SECONDS, ERROR, Finding, Kind, documents
 from psdb_server.dispatch.command import Reply, Request, bind
-from psdb_shardsvr.catalog.settings import default_concern
+from psdb_shardsvr.catalog.settings import WRITE_BLOCK, default_concern
+from psdb_shardsvr.commands.settings.cluster_parameters import parameters_in_effect
+from psdb_shardsvr.commands.settings.cluster_settings import concerns_in_effect
 from psdb_shardsvr.member import Member
 
 _LOOK_SECONDS: Final = 0.25
@@ -39,7 +41,21 @@ async def health(request: Request[Member]) -> Reply:
         "wallMillis": member.world.clock.now_ms(),
         "member": msgspec.to_builtins(report),
         "hasUnenforcedUsers": await _has_unenforced_users(member),
+        "settings": _settings(member) if request.is_from_server else {},
     }
+
+
+def _settings(member: Member) -> Document:
+    """Return the values in effect, which are equal on all sets even if one was never set."""
+    with suppress(MongoError):
+        shapes = member.settings.query_settings()
+        return {
+            **concerns_in_effect(member.settings),
+            **parameters_in_effect(member.settings),
+            "querySettings": {shape: row["settings"] for shape, row in shapes.items()},
+            "userWriteBlockMode": bool(member.settings.get(WRITE_BLOCK)),
+        }
+    return {}
 
 
 async def _has_unenforced_users(member: Member) -> bool:

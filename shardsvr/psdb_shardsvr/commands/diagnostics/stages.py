@@ -22,6 +22,7 @@ from psdb_shardsvr.commands.settings.plan_cache import describe_cache
 from psdb_shardsvr.commands.settings.query_settings import describe_settings
 from psdb_shardsvr.maintenance.usage import Usage
 from psdb_shardsvr.member import Member
+from psdb_store.records.collection import Collection
 
 
 def source_rows(
@@ -34,10 +35,14 @@ def source_rows(
     return rows(member, op, spec, db, name)
 
 
+def _inspected(member: Member, op: Operation, db: str, name: str) -> Collection | None:
+    return member.collections.latest(op, db, name) or member.collections.derived(op, db, name)
+
+
 def _coll_stats(member: Member, op: Operation, spec: Any, db: str, name: str | None) -> Batch:
     assert name is not None
     ns = f"{db}.{name}"
-    collection = member.collections.latest(op, db, name)
+    collection = _inspected(member, op, db, name)
     for name in ("storageStats", "count", "queryExecStats"):
         if name in spec and collection is None:
             raise MongoError(
@@ -59,7 +64,7 @@ def _coll_stats(member: Member, op: Operation, spec: Any, db: str, name: str | N
         row["latencyStats"] = usage.latencies(histograms=histograms)
     if "storageStats" in spec:
         scale = min(at_least(1, spec["storageStats"].get("scale", 1), "scale"), 2**31 - 1)
-        row["storageStats"] = storage_stats(collection, scale, member.search_indexes)
+        row["storageStats"] = storage_stats(member, collection, scale)
     if collection is None:
         return [row]
     if collection.is_view and ("count" in spec or "queryExecStats" in spec):
@@ -78,7 +83,7 @@ def _coll_stats(member: Member, op: Operation, spec: Any, db: str, name: str | N
 
 def _index_stats(member: Member, op: Operation, _spec: Any, db: str, name: str | None) -> Batch:
     assert name is not None
-    collection = member.collections.latest(op, db, name)
+    collection = _inspected(member, op, db, name)
     if collection is None or collection.is_view:
         return []
     return [
@@ -97,7 +102,7 @@ def _index_stats(member: Member, op: Operation, _spec: Any, db: str, name: str |
 
 def _search_indexes(member: Member, op: Operation, spec: Any, db: str, name: str | None) -> Batch:
     assert name is not None
-    collection = member.collections.latest(op, db, name)
+    collection = _inspected(member, op, db, name)
     return [] if collection is None else member.search_indexes.describe(collection, spec)
 
 
@@ -128,7 +133,7 @@ def _plan_cache_stats(member: Member, op: Operation, spec: Any, db: str, name: s
         raise MongoError(
             4503200, "$planCacheStats stage supports allHosts parameter only for sharded clusters"
         )
-    collection = member.collections.latest(op, db, name)
+    collection = _inspected(member, op, db, name)
     if collection is None:
         raise MongoError(50933, f"collection '{db}.{name}' does not exist")
     if collection.is_view:

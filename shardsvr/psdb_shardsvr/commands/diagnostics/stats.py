@@ -18,7 +18,7 @@ from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration.cloning import records_in
-from psdb_shardsvr.search.registry import SearchIndexes
+from psdb_shardsvr.sharding.orphan_counts import count_orphans
 from psdb_shardsvr.sharding.shard_index import shard_index
 from psdb_store.maintenance import disk_space
 from psdb_store.records.collection import Collection
@@ -43,9 +43,7 @@ def free_bytes(collection: Collection) -> int:
     return min(data.size, data.garbage_bytes + data.cached_file.superseded_bytes)
 
 
-def storage_stats(
-    collection: Collection | None, scale: int, search_indexes: SearchIndexes
-) -> Document:
+def storage_stats(member: Member, collection: Collection | None, scale: int) -> Document:
     """Return the `storageStats` of a collection; zeros for one that does not exist."""
     if collection is None:
         return {
@@ -66,7 +64,7 @@ def storage_stats(
     stats: Document = {
         "size": _scaled(collection.data_size_bytes, scale),
         "count": collection.count,
-        "numOrphanDocs": 0,
+        "numOrphanDocs": count_orphans(member.sharding, collection),
     }
     if collection.count:
         stats["avgObjSize"] = collection.data_size_bytes // collection.count
@@ -89,7 +87,7 @@ def storage_stats(
         }
     if collection.is_clustered:
         stats["clusteredIndex"] = True
-    if searchable := search_indexes.of(collection):
+    if searchable := member.search_indexes.of(collection):
         stats["searchIndexSizes"] = {
             name: _scaled(index.size_bytes, scale) for name, index in searchable.items()
         }
@@ -110,7 +108,7 @@ def _scale(request: Request[Member]) -> int:
 async def coll_stats(request: Request[Member]) -> Reply:
     """Return a collection's sizes."""
     name_of(request)
-    stats = storage_stats(find_collection(request), _scale(request), request.node.search_indexes)
+    stats = storage_stats(request.node, find_collection(request), _scale(request))
     return {"ns": request.op.ns, **stats}
 
 
@@ -183,9 +181,12 @@ def _measured(request: Request[Member]) -> Collection | None:
         raise MongoError(Code.INVALID_NAMESPACE, f"Namespace {db} is not a valid collection name")
     check_collection_name(db, name)
     collection = request.node.collections.latest(request.op, *split_namespace(request.target))
-    if collection is not None and collection.is_view:
+    if collection is None:
+        derived = request.node.collections.derived(request.op, db, name)
+        return request.node.catalog.series_of(db, name) or derived
+    if collection.is_view:
         raise not_on_view(collection)
-    if collection is not None and collection.is_timeseries:
+    if collection.is_timeseries:
         raise MongoError(
             Code.COMMAND_NOT_SUPPORTED_ON_VIEW,
             f"Taking {collection.ns} lock for timeseries is not allowed",

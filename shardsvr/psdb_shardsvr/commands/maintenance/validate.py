@@ -382,7 +382,7 @@ async def validate(request: Request[Member]) -> Reply:
     """Check that a collection's records, indexes and validator agree."""
     args: dict[str, Any] = request.args
     _check_options(request)
-    validation = Validation(request, existing_collection(request))
+    validation = Validation(request, collection := existing_collection(request))
     if not args.get("metadata"):
         try:
             await validation.run()
@@ -390,7 +390,7 @@ async def validate(request: Request[Member]) -> Reply:
             validation.damage.append(error.message)
         else:
             await validation.check_files(is_full=bool(args.get("full")))
-    if args.get("repair"):
+    if args.get("repair") and not collection.virtual:
         await validation.repair()
     mode = "AdjustMultikey" if args.get("fixMultikey") else "None"
     return validation.reply() | {"repairMode": "FixErrors" if args.get("repair") else mode}

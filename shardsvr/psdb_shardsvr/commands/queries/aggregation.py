@@ -17,6 +17,7 @@ from psdb_query.stages.namespaces import foreign_names, stage_uses
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.table import STAGES, row_of
 from psdb_query.stages.transactions import check_in_transaction
+from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.query_contexts import parse_collation
@@ -183,7 +184,8 @@ def _check_joined(request: Request[Member], spec: list[Any]) -> None:
         return
     member = request.node
     for db, name in foreign_names(spec, request.db):
-        collection = member.collections.latest(request.op, db, name)
+        member.collections.check_granted(request.op, db, name, Access.METADATA)
+        collection = member.catalog.readable(db, name)
         if collection is not None and _reads_sharded(member, collection):
             raise MongoError(
                 Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD,

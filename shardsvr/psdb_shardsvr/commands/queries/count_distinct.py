@@ -17,6 +17,7 @@ from psdb_query import columnar
 from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
 from psdb_query.stages.model import NOTHING
+from psdb_query.stages.series.packing import COUNT_MAX
 from psdb_server.arguments.natural_order import natural_direction
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import RawReply, Reply, Request, bind
@@ -73,7 +74,7 @@ async def count(request: Request[Member]) -> Reply:
     measurements = buckets.time_series_of(request.node.collections, request)
     if measurements is not None:  # an estimate, which assumes that every bucket is full
         total = request.node.collections.state_of(request.op, measurements).count
-        return {"n": -(-total // buckets.COUNT_MAX)}
+        return {"n": -(-total // COUNT_MAX)}
     collection = find_collection(request)
     natural_direction(args.get("hint"))  # reject an invalid hint even if no plan is made
     limit, skip = count_limit(args), args.get("skip", 0)

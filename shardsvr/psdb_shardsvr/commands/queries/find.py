@@ -132,7 +132,8 @@ async def find(request: Request[Member]) -> Reply:
     measurements = buckets.time_series_of(request.node.collections, request)
     if measurements is not None:
         source = open_find(request, measurements)
-        shard = request.node.identity.shard_name or ""
+        is_tracked = request.node.sharding.ownership(measurements.ns) is not None
+        shard = (request.node.identity.shard_name or "") if is_tracked else ""
         packed = buckets.BucketSource(source, measurements.options["timeseries"], shard)
         return await first_batch(request, packed)
     collection = find_collection(request)

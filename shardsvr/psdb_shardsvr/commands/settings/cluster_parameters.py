@@ -14,7 +14,7 @@ from psdb_query.describe import type_name
 from psdb_server.arguments.fields import Field, FieldSet, is_number
 from psdb_server.arguments.numbers import truncated
 from psdb_server.dispatch.command import Reply, Request, bind
-from psdb_shardsvr.catalog.settings import PARAMETERS
+from psdb_shardsvr.catalog.settings import PARAMETERS, Settings
 from psdb_shardsvr.member import Member
 
 NEVER: Final = Timestamp(0, 0)
@@ -82,6 +82,17 @@ CLUSTER_PARAMETERS: Final[dict[str, ClusterParameter]] = {
 `pauseMigrationsDuringMultiUpdates` has no effect, because multi-document writes always delay
 migrations.
 """
+
+
+def parameters_in_effect(settings: Settings) -> Document:
+    """Return the value of each parameter, without the time at which it was set."""
+    return {
+        name: {
+            field: settings.get((PARAMETERS, name)).get(field, default)
+            for field, default in parameter.default.items()
+        }
+        for name, parameter in CLUSTER_PARAMETERS.items()
+    }
 
 
 def _parameter(name: str) -> str:

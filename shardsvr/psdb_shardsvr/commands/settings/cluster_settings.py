@@ -13,7 +13,7 @@ from psdb_server.arguments.generic import READ_CONCERN_LEVELS
 from psdb_server.arguments.write_concerns import parse_write_concern
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog import compatibility
-from psdb_shardsvr.catalog.settings import CONCERNS, WRITE_BLOCK
+from psdb_shardsvr.catalog.settings import CONCERNS, WRITE_BLOCK, Settings
 from psdb_shardsvr.core.shard_identity import VERSION_COLLECTION
 
 if TYPE_CHECKING:
@@ -26,15 +26,20 @@ _WRITE_FIELDS: Final = ("j", "w", "wtimeout")
 # -- default concerns ----------------------------------------------------------------------------
 
 
-async def get_default_rw_concern(request: Request[Member]) -> Reply:
-    """Report the default read and write concerns, and whether each was set explicitly."""
-    member = request.node
-    stored = member.settings.get(CONCERNS)
-    reply: Document = {
+def concerns_in_effect(settings: Settings) -> Document:
+    stored = settings.get(CONCERNS)
+    return {
         "defaultReadConcern": stored.get("defaultReadConcern") or {"level": "local"},
         "defaultWriteConcern": stored.get("defaultWriteConcern")
         or {"w": "majority", "wtimeout": 0},
     }
+
+
+async def get_default_rw_concern(request: Request[Member]) -> Reply:
+    """Report the default read and write concerns, and whether each was set explicitly."""
+    member = request.node
+    stored = member.settings.get(CONCERNS)
+    reply = concerns_in_effect(member.settings)
     for name in ("updateOpTime", "updateWallClockTime"):
         if name in stored:
             reply[name] = stored[name]
