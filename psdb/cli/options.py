@@ -5,8 +5,9 @@ from __future__ import annotations
 import argparse
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
+from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from psdb.cli import mongodb_options, shell_options, tls_options
@@ -26,6 +27,13 @@ from psdb_base.limits import PROFILING_MODES
 from psdb_base.version import PSDB_VERSION
 
 _FLAG: Final = re.compile(r"--\w[\w-]*")
+_COUNTS: Final = {
+    "shards": "shards",
+    "replicas": "replicas",
+    "configsvrs": "config_servers",
+    "routers": "routers",
+}
+"""The field of `Shape` that each flag of `psdb up` sets."""
 
 
 class Parser(argparse.ArgumentParser):
@@ -85,11 +93,16 @@ def build_up_parser() -> argparse.ArgumentParser:
 
 
 def parse(
-    argv: list[str], parser: argparse.ArgumentParser | None = None, *, notify: bool = True
+    argv: list[str],
+    parser: argparse.ArgumentParser | None = None,
+    *,
+    notify: bool = True,
+    stored_shape: Callable[[Path], Shape | None] = lambda _: None,
 ) -> argparse.Namespace:
     """Parse a command line and its configuration file. Exits with code 2 if either is invalid.
 
-    With `notify`, the options that have no effect are listed on stderr.
+    With `notify`, the options that have no effect are listed on stderr. `stored_shape` returns the
+    topology in a data directory, which supplies the flags that `psdb up` was not given.
     """
     parser = parser or build_parser()
     try:
@@ -100,6 +113,9 @@ def parse(
         if options.command == "status":
             resolve_watch(options)
         if options.command == "up":
+            _resolve_topology(
+                options, None if options.repair else stored_shape(Path(options.dbpath))
+            )
             options.first_user = first_user.from_environment(os.environ)
             options.auth = options.auth or options.first_user is not None
         if getattr(options, "mongodb_version", None) and hasattr(options, "parameters"):
@@ -137,6 +153,17 @@ def _suggestion(flag: str, command: str) -> str:
     add_tools(commands)
     nearest = commands.choices[command].nearest_flag(flag)
     return f"; did you mean {nearest}?" if nearest else ""
+
+
+def _resolve_topology(options: argparse.Namespace, stored: Shape | None) -> None:
+    """Take the omitted counts from the stored shape, unless the flags request another kind."""
+    if stored is not None and all(getattr(options, flag) is None for flag in _COUNTS):
+        options.replset = options.replset or stored.replica_set
+    if stored is None or stored.replica_set != options.replset:
+        stored = Shape()
+    for flag, field in _COUNTS.items():
+        if getattr(options, flag) is None:
+            setattr(options, flag, getattr(stored, field))
 
 
 def _resolve_addresses(options: argparse.Namespace, given: str | None) -> None:
@@ -182,6 +209,8 @@ def _check_topology(options: argparse.Namespace) -> None:
         return
     shape = shape_of(options)
     shape.check()
+    if options.grow and shape.is_one_process:
+        raise ValueError("--grow needs a count above 1, such as --shards 2 or --replicas 3")
     if options.sharedPort is not None and (options.replset or shape.is_one_process):
         raise ValueError("--sharedPort requires separate router processes; try --routers 2")
     for flag, is_given in (

@@ -14,9 +14,11 @@ from typing import TYPE_CHECKING
 
 from psdb import recovery, tools
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
+from psdb.launch.imports import importing_server
 from psdb_base import optional
 
 if TYPE_CHECKING:
+    from psdb.launch.shape import Shape
     from psdb_base.documents.values import Document
 
 
@@ -35,11 +37,19 @@ def main(argv: list[str] | None = None) -> int:
         parsing.build_parser().print_help(sys.stderr)
         return EXIT_BAD_OPTIONS
     passwords.hide_passwords(arguments)
-    options = parsing.parse(arguments)
+    options = parsing.parse(arguments, stored_shape=_stored_shape)
     if options.command in server_options.DEFAULT_PORTS:
         return run_server(options, parsing.as_document(options, arguments), ["psdb", *arguments])
     # The tool's credentials are a context variable, and must not outlive this call.
     return contextvars.copy_context().run(failures.run_tool, _dispatch_tool, options)
+
+
+def _stored_shape(dbpath: Path) -> Shape | None:
+
+    with importing_server():
+        from psdb.launch.layout import stored_shape
+
+    return stored_shape(dbpath)
 
 
 def _use_utf_8() -> None:
@@ -68,7 +78,6 @@ def run_server(options: argparse.Namespace, document: Document, command: list[st
     """
     from psdb.cli import failures
     from psdb.cli import options as parsing
-    from psdb.launch.imports import importing_server
 
     with importing_server():
         from psdb.launch import daemon, data_directory, first_user, secured_mark
@@ -96,7 +105,7 @@ def run_server(options: argparse.Namespace, document: Document, command: list[st
             with importing_server(keeps_code=True):
                 from psdb.launch.supervisor import supervise
 
-            return supervise(options, shape, main, on_ready=report_ready)
+            return supervise(options, shape, document["argv"], main, on_ready=report_ready)
         with importing_server(keeps_code=True):
             from psdb.launch.serve import serve
 

@@ -100,7 +100,7 @@ def add_up(commands: Any) -> None:
         ),
     ):
         group.add_argument(
-            f"--{name}", type=converter, default=1, metavar="N", help=f"{text} (default: 1)"
+            f"--{name}", type=converter, metavar="N", help=f"{text} (default: as in --dbpath, or 1)"
         )
     group.add_argument(
         "--replset",
@@ -109,6 +109,12 @@ def add_up(commands: Any) -> None:
         metavar="NAME",
         default="",
         help="start a replica set with this name instead of a sharded cluster",
+    )
+    group.add_argument(
+        "--grow",
+        action="store_true",
+        help="turn the single process in --dbpath into a cluster of processes with the same data; "
+        "this cannot be undone",
     )
     _add_shared_port(group)
     group = parser.add_argument_group("dashboard")

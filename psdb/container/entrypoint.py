@@ -28,6 +28,7 @@ from psdb.container.initdb import check_complete, initialize
 from psdb.container.scripts import SUFFIXES
 from psdb.launch import data_directory, first_user
 from psdb.launch.environment import version_flags
+from psdb.launch.layout import stored_shape
 from psdb.mongod.link import PROGRAMS
 from psdb.mongod.program import main as launcher
 from psdb_base.errors import MongoError
@@ -99,7 +100,8 @@ def _run_as_root(arguments: list[str], output: Path) -> int:
 def _prepare_server(
     arguments: list[str], root: tuple[str, str] | None, directory: Path, *, has_empty_root: bool
 ) -> int:
-    options = parse(arguments[1:], notify=False)  # the server prints the notices
+    # The server prints the notices.
+    options = parse(arguments[1:], notify=False, stored_shape=stored_shape)
     _check_topology(options)
     user.become_for_server(arguments, options, directory)
     dbpath = None if options.command == "router" else Path(options.dbpath)

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from psdb.cli.messages import print_error
 from psdb.cli.options import shape_of
-from psdb.launch import data_directory
+from psdb.launch import cluster_file, data_directory
 
 NAMES: Final = ("mongodb", "psdb")
 _SECRETS: Final = Path("/run/secrets")
@@ -72,7 +72,7 @@ def become_for_server(arguments: list[str], options: argparse.Namespace, scripts
     written = [_existing(Path(name)) for name in (options.logpath, options.pidfilepath) if name]
     user = _choose(read, written, volume)
     if _foreign(volume, user):
-        if options.repair or options.shutdown:
+        if options.repair or options.shutdown or cluster_file.is_unfinished(volume[0]):
             data_directory.check_readable(volume[0])
         else:
             data_directory.require_whole(volume[0], _kind(options))
@@ -164,7 +164,8 @@ def _tree(directory: Path) -> list[Path]:
 def _kind(options: argparse.Namespace) -> data_directory.Kind:
     if options.command != "up":
         return "server"
-    return "one process" if shape_of(options).is_one_process else "processes"
+    grows = options.grow and data_directory.contains(Path(options.dbpath), "one process")
+    return "one process" if grows or shape_of(options).is_one_process else "processes"
 
 
 def _foreign(paths: list[Path], user: User) -> list[Path]:

@@ -17,6 +17,8 @@ from psdb_world.real import RealDisk
 FILE: Final = "cluster.json"
 KEY_FILE: Final = "cluster.key"
 FORMAT: Final = 1
+_UNFINISHED: Final = "unfinished-growth"
+"""The format during `psdb up --grow`. Earlier releases refuse it, and print it as their reason."""
 HOST: Final = "127.0.0.1"
 
 
@@ -44,20 +46,33 @@ def read(dbpath: Path) -> dict[str, Process]:
 
     Raises StorageDamagedError, or ValueError for a newer format.
     """
+    return _read(dbpath)[0]
+
+
+def is_unfinished(dbpath: Path) -> bool:
+    """Return whether a directory is between the commit point and the end of its growth."""
+    try:
+        return _read(dbpath)[1]
+    except (StorageDamagedError, ValueError, OSError):  # reported when the directory is verified
+        return False
+
+
+def _read(dbpath: Path) -> tuple[dict[str, Process], bool]:
     path = dbpath / FILE
     try:
         document = msgspec.json.decode(path.read_bytes(), type=dict[str, Any])
-        if document["format"] != FORMAT:
+        if document["format"] not in (FORMAT, _UNFINISHED):
             raise ValueError(f"{path} has format {document['format']}, not {FORMAT}")
         rows = msgspec.convert(document["processes"], list[Process])
     except FileNotFoundError:
-        return {}
+        return {}, False
     except (msgspec.DecodeError, KeyError, UnicodeDecodeError):
         raise StorageDamagedError(str(path), 0, "the file is damaged") from None
-    return {process.name: process for process in rows}
+    return {process.name: process for process in rows}, document["format"] == _UNFINISHED
 
 
-def write(dbpath: Path, processes: Iterable[Process]) -> None:
+def write(dbpath: Path, processes: Iterable[Process], *, is_finished: bool = True) -> None:
     """Replace the file durably."""
-    document = {"format": FORMAT, "processes": msgspec.to_builtins(list(processes))}
+    rows = msgspec.to_builtins(list(processes))
+    document = {"format": FORMAT if is_finished else _UNFINISHED, "processes": rows}
     replace_file(RealDisk(), str(dbpath / FILE), f"{json.dumps(document, indent=1)}\n".encode())

@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from psdb.cli.messages import format_duration
 from psdb.launch import first_user
 from psdb.launch.layout import Layout
 from psdb.launch.setup_steps import HELLO, SetPlan, SetupSteps, member_rows
@@ -19,6 +20,8 @@ from psdb_world.ports import Network
 
 POLL_SECONDS: Final = 0.05
 AS_CLIENT: Final = client_handshake(HELLO)
+_COPY_POLL_SECONDS: Final = 0.25
+_REPORT_SECONDS: Final = 5.0
 _CONNECT_SECONDS: Final = 5.0
 _STRAGGLER_SECONDS: Final = 2.0
 """How long the last members of a set may take, so that a failure to start is still reported."""
@@ -67,8 +70,11 @@ class ClusterBootstrap:
             is_progressing,
         )
 
-    async def form(self) -> None:
-        """Initiate the replica sets, add the shards, and wait until the cluster is ready."""
+    async def form(self) -> list[str]:
+        """Initiate the replica sets, add the shards, and wait until the cluster is ready.
+
+        Returns the names of the sets, without the shards that were removed.
+        """
         routers = self._layout.of_role("router")
         plans = {name: self._plan(name) for name in self._layout.replica_sets()}
         config = plans.pop("config") if routers else None
@@ -83,6 +89,35 @@ class ClusterBootstrap:
             await self._steps.wait_for_server(router.address)
         for name in shards:
             await self._steps.add_shard(routers[0].address, name, self._shard_address(name))
+        return list(formed)
+
+    async def wait_for_copies(self, names: Sequence[str], report: Callable[[str], None]) -> None:
+        """Wait until each new member has copied its set's data, and can therefore vote.
+
+        There is no time limit, because the duration grows with the data.
+        """
+        loop = asyncio.get_running_loop()
+        for name in names:
+            started = due = loop.time()
+            count = partial(self._count_voters, name)
+            while True:
+                voters, members = await self._steps.retry(f"the state of {name}", count)
+                if voters >= members:
+                    break
+                if loop.time() >= due:
+                    due = loop.time() + _REPORT_SECONDS
+                    elapsed = format_duration(loop.time() - started)
+                    report(f"{voters} of {members} members of {name} have its data ({elapsed})")
+                await asyncio.sleep(_COPY_POLL_SECONDS)
+
+    async def _count_voters(self, name: str) -> tuple[int, int] | None:
+        """Return how many members of a set vote, and how many are configured to."""
+        hosts = self._plan(name).hosts
+        if (primary := await self._steps.find_primary(hosts)) is None:
+            return None
+        config = (await self._command(primary, {"replSetGetConfig": 1}))["config"]
+        status = await self._command(primary, {"replSetGetStatus": 1})
+        return status["votingMembersCount"], sum(row["votes"] for row in config["members"])
 
     def _plan(self, name: str) -> SetPlan:
         members = self._layout.replica_sets()[name]

@@ -59,8 +59,8 @@ _DESCRIPTIONS: Final[dict[Kind, str]] = {
     "server": "the data of a single server: start it with `psdb shardsvr --dbpath {path}` (or "
     "`configsvr`), adding --replSet if it is a replica set member",
     "one process": "a single-process cluster: start it with `psdb up --dbpath {path}`",
-    "processes": "a multi-process cluster: start it with its original topology flags "
-    "(`psdb up --replicas …`)",
+    "processes": "a multi-process cluster: start it with `psdb up --dbpath {path}`, adding "
+    "--replset if it is a restored replica set, or read it with `psdb.open(…, read_only=True)`",
 }
 DISK: Final = ReadOnlyDisk()
 
@@ -137,10 +137,13 @@ class Classification(Struct):
         config = next((one.membership for one in sound.values()), None)
         if config is None:
             return bool(sound)
+        intact = list(sound.values())
+        if not any(one.journal.commit or one.manifest["index"] for one in intact):
+            # The set was stopped during its initiation, so an empty log has lost nothing.
+            faulty = {fault.member for fault in self.faults}
+            intact = [self.members[name] for name in self.members.keys() & set(names) - faulty]
         present = {
-            one.member["id"]
-            for one in sound.values()
-            if one.member and not one.has_standalone_writes
+            one.member["id"] for one in intact if one.member and not one.has_standalone_writes
         }
         voters = [row for row in config["members"] if row["votes"] and not row.get("newlyAdded")]
         lost = [row for row in voters if config["memberIds"].get(str(row["_id"])) not in present]
@@ -205,8 +208,8 @@ def has_data(directory: Path) -> bool:
 
 
 def kind_of(directory: Path) -> Kind:
-    """Return the kind of deployment for a tool that works on any. Raises like `check_readable`."""
-    check_readable(directory)
+    """Return the kind of deployment for a tool that works on any. Raises like `_check_usable`."""
+    _check_usable(directory)
     # A restored replica set is also a member itself, which may have been started alone.
     is_server = contains(directory, "server") and len(_members_of_sets(directory)) == 1
     for kind in _DESCRIPTIONS if is_server else reversed(_DESCRIPTIONS):
@@ -236,14 +239,24 @@ def check_readable(directory: Path) -> None:
         )
 
 
-def check(directory: Path, expected: Kind) -> None:
-    """Raise like `check_readable`, or ValueError if there is data of other kinds only."""
+def _check_usable(directory: Path) -> None:
+    """Raise like `check_readable`, also for a directory that only `psdb up` can complete."""
     check_readable(directory)
+    if cluster_file.is_unfinished(directory):
+        raise DirectoryError(
+            f"{directory} has not finished growing into a multi-process cluster. Its data is "
+            f"intact: run `psdb up --grow --dbpath {shlex.quote(str(directory))}` again"
+        )
+
+
+def check(directory: Path, expected: Kind) -> None:
+    """Raise like `_check_usable`, or ValueError if there is data of other kinds only."""
+    _check_usable(directory)
     if contains(directory, expected):
         return
     for kind, description in _DESCRIPTIONS.items():
         if contains(directory, kind):
-            content = description.format(path=directory)
+            content = description.format(path=shlex.quote(str(directory)))
             raise ValueError(f"{directory} contains {content}; or use another --dbpath")
 
 

@@ -1,13 +1,15 @@
 """The layout of a multi-process cluster: names, roles, ports and directories of its servers.
 
 The layout is stored in `cluster.json` in the data directory, so that every member keeps its port
-across restarts. A restart may add shards, routers or members, and `psdb scale` adds shards while
-the cluster runs. Neither can remove any.
+across restarts, and a restart needs no topology flags. A restart may add shards, routers or
+members, and `psdb scale` adds shards while the cluster runs. Neither can remove any.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
@@ -16,10 +18,19 @@ from psdb.launch import cluster_file, data_directory, roster
 from psdb.launch.cluster_file import FILE, HOST, KEY_FILE, Process
 from psdb.launch.key_file import is_key, write_key
 from psdb.launch.shape import Shape
+from psdb_store.errors import StorageDamagedError
 from psdb_store.files.durable import make_durable_dirs
 from psdb_world.real import RealDisk
 
-__all__ = ["HOST", "Layout", "Process", "next_port"]
+__all__ = [
+    "HOST",
+    "Layout",
+    "Process",
+    "check_includes",
+    "layout_shape",
+    "next_port",
+    "stored_shape",
+]
 
 
 class Layout(Struct, frozen=True):
@@ -36,18 +47,11 @@ class Layout(Struct, frozen=True):
         Raises ValueError if the directory contains another kind of deployment or more processes.
         """
         known = cluster_file.read(dbpath)
-        wanted = shape.processes()
-        names = [name for name, _, _ in wanted]
-        missing = [name for name in known if name not in names]
-        if missing:
-            raise ValueError(
-                f"{dbpath} contains a cluster that also has {', '.join(missing)}: start it with "
-                f"`psdb up {_flags(known)}` or higher counts and this --dbpath, or use another one"
-            )
+        check_includes(shape, dbpath)
         data_directory.check(dbpath, "processes")
         taken = [process.port for process in known.values()]
         processes = []
-        for name, role, replica_set in wanted:
+        for name, role, replica_set in shape.processes():
             process = known.get(name)
             if process is None:
                 chosen = next_port(port, taken) if port else free_port()
@@ -85,7 +89,7 @@ class Layout(Struct, frozen=True):
     @property
     def flags(self) -> str:
         """The topology flags with which `psdb up` starts this cluster."""
-        return _flags({process.name: process for process in self.processes})
+        return (layout_shape(self.processes) or Shape()).flags
 
     @property
     def key_file(self) -> Path:
@@ -148,20 +152,37 @@ class Layout(Struct, frozen=True):
         return self.dbpath / f"{process.name}.log"
 
 
-def _flags(known: dict[str, Process]) -> str:
-    """Return the topology flags that describe an existing cluster."""
-    sets: dict[str, int] = {}
-    for process in known.values():
-        sets[process.replica_set] = sets.get(process.replica_set, 0) + 1
-    routers = sets.pop("", 1)  # the layout of a restored backup lists no routers
-    if all(process.role == "shardsvr" for process in known.values()):
-        ((name, replicas),) = sets.items()
-        return f"--replset {name} --replicas {replicas}"
-    configsvrs = sets.pop("config")
-    return (
-        f"--shards {len(sets)} --replicas {max(sets.values())} --configsvrs {configsvrs} "
-        f"--routers {routers}"
-    )
+def check_includes(shape: Shape, dbpath: Path) -> None:
+    """Raise ValueError if a directory's layout has processes that a shape lacks."""
+    known = cluster_file.read(dbpath)
+    names = [name for name, _, _ in shape.processes()]
+    if missing := [name for name in known if name not in names]:
+        flags = Layout(dbpath, tuple(known.values())).flags
+        raise ValueError(
+            f"{dbpath} contains a cluster that also has {', '.join(missing)}: start it with "
+            f"`psdb up {flags}` or higher counts and this --dbpath, or use another one"
+        )
+
+
+def layout_shape(processes: Iterable[Process]) -> Shape | None:
+    """Return the smallest shape that includes the processes. A restored layout has no routers."""
+    sizes = Counter(process.replica_set for process in processes)
+    routers = sizes.pop("", 0)
+    return Shape.smallest(sizes, routers)
+
+
+def stored_shape(dbpath: Path) -> Shape | None:
+    """Return the shape of the cluster of processes in a directory, if it has one."""
+    try:
+        if not data_directory.contains(dbpath, "processes"):
+            return None
+        with suppress(StorageDamagedError, ValueError):
+            if (dbpath / FILE).exists():
+                return layout_shape(cluster_file.read(dbpath).values())
+    except OSError:  # the server reports it
+        return None
+    # The layout file is missing or unreadable. With any such shape, the supervisor says so.
+    return Shape(routers=2)
 
 
 def next_port(port: int, taken: list[int]) -> int:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import socket
 import sys
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
 from psdb.launch.layout import HOST
@@ -39,6 +41,13 @@ class Ports:
         else:
             holder.close()
         return port
+
+    def reserve_first(self, candidates: Iterable[int]) -> int:
+        """Reserve the first of the ports that is free, or else any free port."""
+        for port in candidates:
+            with suppress(OSError):
+                return self.reserve(port)
+        return self.reserve()
 
     def release(self, port: int) -> None:
         if port in self._held:

@@ -25,7 +25,7 @@ from psdb_world.ports import Disk
 from psdb_world.real import RealDisk, real_world
 
 FILE: Final = "deployment.json"
-_LOCK: Final = "deployment.lock"
+LOCK: Final = "deployment.lock"
 _FORMAT: Final = 1
 
 
@@ -89,7 +89,7 @@ def record(disk: Disk, dbpath: Path, names: list[str], *, accepts_losses: bool =
 
 def is_kept(dbpath: Path) -> bool:
     """Return whether a `psdb up` has finished its startup on a directory, and still runs."""
-    return is_locked(str(dbpath / _LOCK))
+    return is_locked(str(dbpath / LOCK))
 
 
 @contextmanager
@@ -101,7 +101,7 @@ def keeping(dbpath: Path, names: list[str], disk: Disk | None = None) -> Iterato
     """
     disk, unlock = disk or RealDisk(durable=False), None
     with suppress(OSError):
-        unlock = disk.lock(str(dbpath / _LOCK))
+        unlock = disk.lock(str(dbpath / LOCK))
         record(disk, dbpath, names)
     yield
     if unlock is not None:

@@ -44,7 +44,7 @@ def scale(dbpath: Path, shards: int) -> int:
     if data_directory.kind_of(dbpath) != "processes":
         raise ValueError(
             f"{dbpath} is the directory of a single process, which cannot start further shards; "
-            "only a cluster of several processes, such as that of `psdb up --shards 2`, can grow"
+            f"stop it, and start it with `psdb up --grow --shards {shards}` and its other flags"
         )
     ownership.preserve(str(dbpath))
     request = dbpath / f"scale-{real_world().random.uuid().hex()}.request"

@@ -40,7 +40,7 @@ from psdb_base.scheduling.pausing import LargeDocuments, Pause
 from psdb_server.diagnostics.stall_log import logging_stalls
 from psdb_server.node import Node
 from psdb_server.node_findings import of_temporary_space
-from psdb_store.errors import StorageDamagedError
+from psdb_store.errors import StorageDamagedError, in_use
 from psdb_store.files import seed_marker
 from psdb_store.options import StoreOptions
 from psdb_wire.channel import LocalChannel
@@ -363,6 +363,9 @@ async def _start(servers: _Servers, options: argparse.Namespace) -> None:
     if getattr(options, "markSecured", False):
         secured_mark.write(servers.nodes[0].world.disk, options.dbpath)
     if options.command == "up":
+        is_detached = getattr(options, "detached", None)
+        if not is_detached and data_directory.contains(Path(options.dbpath), "processes"):
+            raise in_use(options.dbpath)  # it has grown between its verification and its locking
         config = LocalChannel(servers.nodes[1].handle, lambda: 0)
         await first_user.ensure(partial(config.command, "admin"), options.first_user)
     if not options.auth:

@@ -5,6 +5,7 @@ Parsing the command line needs this module, so it imports no server code; see `i
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -20,6 +21,32 @@ class Shape(Struct, frozen=True):
     shards: int = 1
     config_servers: int = 1
     routers: int = 1
+
+    @classmethod
+    def smallest(cls, sizes: Mapping[str, int], routers: int = 0) -> Shape | None:
+        """Return the smallest shape of several processes that has replica sets of these sizes.
+
+        Returns None if `psdb up` cannot have started them. `removeShard` leaves gaps among them.
+        """
+        if len(sizes) == 1 and not routers:
+            return cls(*next(iter(sizes.items())))
+        counts = {f"shard{number}": number + 1 for number in range(MEMBERS_MAX)}
+        shards = {name: size for name, size in sizes.items() if name != "config"}
+        if not shards or "config" not in sizes or shards.keys() - counts.keys():
+            return None
+        count = max(counts[name] for name in shards)
+        shape = cls("", max(shards.values()), count, sizes["config"], routers or 1)
+        return cls(routers=2) if shape.is_one_process else shape
+
+    @property
+    def flags(self) -> str:
+        """The topology flags of `psdb up` that request this shape."""
+        if self.replica_set:
+            return f"--replset {self.replica_set} --replicas {self.replicas}"
+        return (
+            f"--shards {self.shards} --replicas {self.replicas} "
+            f"--configsvrs {self.config_servers} --routers {self.routers}"
+        )
 
     @property
     def is_one_process(self) -> bool:

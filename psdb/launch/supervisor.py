@@ -11,7 +11,7 @@ import asyncio
 import os
 import signal
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
@@ -20,17 +20,32 @@ from msgspec.structs import replace
 
 from psdb.cli import recovery_bar
 from psdb.cli.argument_types import AutoRouterCount
-from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNOT_OPEN, EXIT_FAILED
+from psdb.cli.exit_codes import (
+    EXIT_BAD_OPTIONS,
+    EXIT_CANNOT_LISTEN,
+    EXIT_CANNOT_OPEN,
+    EXIT_FAILED,
+    EXIT_INTERRUPTED,
+)
 from psdb.cli.messages import print_error, print_line
 from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.dashboard import child as dashboard
-from psdb.launch import access_warning, data_directory, first_user, orphans, roster, scaling
+from psdb.launch import (
+    access_warning,
+    cluster_file,
+    data_directory,
+    first_user,
+    growth,
+    orphans,
+    roster,
+    scaling,
+)
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import AS_CLIENT, ClusterBootstrap
 from psdb.launch.fork_server import Child, ForkServer, Main
 from psdb.launch.key_file import read_keys
-from psdb.launch.layout import HOST, Layout, Process, next_port
+from psdb.launch.layout import HOST, Layout, Process, check_includes, next_port
 from psdb.launch.ports import Ports
 from psdb.launch.setup_steps import BootstrapError
 from psdb.launch.shape import Shape
@@ -56,9 +71,16 @@ _LOG_NAME: Final = "supervisor.log"
 
 
 def supervise(
-    options: argparse.Namespace, shape: Shape, main: Main, on_ready: Callable[[], None]
+    options: argparse.Namespace,
+    shape: Shape,
+    command: Sequence[str],
+    main: Main,
+    on_ready: Callable[[], None],
 ) -> int:
-    """Run the cluster until a stop signal and return the exit code. Each server runs `main`."""
+    """Run the cluster until a stop signal and return the exit code. Each server runs `main`.
+
+    `command` is the user's command line, without passwords.
+    """
     dbpath = Path(options.dbpath).absolute()
     ports = Ports()
     orphans.wait_until_stopped(dbpath, STOP_SECONDS_MAX)
@@ -68,7 +90,13 @@ def supervise(
         sorted({role for _, role, _ in shape.processes()}), main, detached=options.fork
     )
     try:
+        _check_credentials(options)
+        _grow_single_process(options, shape, command, dbpath, ports)
         layout = _prepare(options, shape, dbpath, ports)
+    except growth.PortError as error:
+        message, code = str(error), EXIT_CANNOT_LISTEN
+    except KeyboardInterrupt:
+        message, code = "interrupted; the same command continues", EXIT_INTERRUPTED
     except (data_directory.DirectoryError, MongoError) as error:
         message, code = str(error), EXIT_CANNOT_OPEN
     except (TlsError, ValueError) as error:
@@ -80,6 +108,27 @@ def supervise(
     fork_server.discard()
     print_error(message)
     return code
+
+
+def _check_credentials(options: argparse.Namespace) -> None:
+    if options.keyFile is not None:
+        read_keys(options.keyFile)
+    if options.tls is not None:
+        Tls(options.tls)
+
+
+def _grow_single_process(
+    options: argparse.Namespace, shape: Shape, command: Sequence[str], dbpath: Path, ports: Ports
+) -> None:
+    """Begin the growth that the flags permit, or complete one that was interrupted."""
+    if data_directory.contains(dbpath, "one process") and not shape.replica_set:
+        if not options.grow:
+            data_directory.check_readable(dbpath)
+            raise growth.refusal(dbpath, shape, command)
+        growth.begin(dbpath, shape, options.port, ports)
+    if cluster_file.is_unfinished(dbpath):
+        check_includes(shape, dbpath)
+        growth.finish(dbpath)
 
 
 def _prepare(options: argparse.Namespace, shape: Shape, dbpath: Path, ports: Ports) -> Layout:
@@ -96,12 +145,9 @@ def _prepare(options: argparse.Namespace, shape: Shape, dbpath: Path, ports: Por
     layout.write(real_world().secrets)
     if options.keyFile is None and layout.key_file.exists():
         options.keyFile = str(layout.key_file)
-    if options.keyFile is not None:
         read_keys(options.keyFile)
-    elif options.auth:
+    elif options.keyFile is None and options.auth:
         raise ValueError("this cluster has no key: create a key file and pass it with --keyFile")
-    if options.tls is not None:
-        Tls(options.tls)
     _create_logs(layout)
     scaling.discard_requests(dbpath)
     return layout
@@ -171,7 +217,7 @@ class _Supervisor:
         listening = loop.create_task(self._listen())
         self._start("configsvr", "shardsvr")
         bootstrap = self._bootstrap()
-        formed = loop.create_task(bootstrap.form())
+        formed = loop.create_task(self._form(bootstrap))
         stopped = loop.create_task(self._stopping.wait())
         bar = loop.create_task(recovery_bar.of_children(self._logs))
         watching = loop.create_task(self._watch_startup())
@@ -188,6 +234,13 @@ class _Supervisor:
         self._fork_server.close()
         listening.cancel()
         return self._code
+
+    async def _form(self, bootstrap: ClusterBootstrap) -> None:
+        if self._options.grow:
+            growth.report(f"starting {len(self._layout.processes)} servers")
+            await bootstrap.wait_for_copies(await bootstrap.form(), growth.report)
+        else:
+            await bootstrap.form()
 
     async def _watch_startup(self) -> None:
         """Keep reading the logs, so that progress is shown, and timed when it happens."""
@@ -253,6 +306,8 @@ class _Supervisor:
         if self._options.sharedPort:
             shared = f"mongodb://{HOST}:{self._options.sharedPort}/?loadBalanced=true"
             print_line(f"All routers behind one port: {shared}{'&tls=true' * secure}")
+        if self._options.grow and self._layout.of_role("router"):
+            print_line(growth.NEXT_STEP)
         self._on_ready()
         if self._options.fork:
             _redirect_messages(self._layout.dbpath / _LOG_NAME)
@@ -279,17 +334,15 @@ class _Supervisor:
         self._member_names[:] = layout.member_names
         roster.record(RealDisk(durable=False), layout.dbpath, self._member_names)
         advice = (
-            f"The cluster has {shards} shards. Its next start needs `psdb up {layout.flags}`, "
-            "with the same --dbpath and other flags."
+            f"The cluster has {shards} shards. Its next start needs `psdb up {layout.flags}` or no "
+            "topology flags, with the same --dbpath and other flags."
         )
         return [*(f"Added the shard {layout.set_address(name)}" for name in added), advice]
 
     def _reserve_port(self, taken: list[int]) -> int:
         """Reserve the next port after `--port`, or any port if another program uses that one."""
-        with suppress(OSError):
-            if self._options.port:
-                return self._ports.reserve(next_port(self._options.port, taken))
-        return self._ports.reserve()
+        first = self._options.port
+        return self._ports.reserve_first([next_port(first, taken)] if first else [])
 
     def _on_signal(self) -> None:
         """Begin a clean shutdown. A second signal kills the servers."""

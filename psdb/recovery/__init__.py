@@ -5,6 +5,14 @@ from typing import TYPE_CHECKING
 from psdb_base.gateways import submodule_loader
 
 if TYPE_CHECKING:
-    from psdb.recovery import backup, detached, journal_listing, new_cluster, repair, restore  # noqa: F401
+    from psdb.recovery import (  # noqa: F401
+        backup,
+        detached,
+        journal_listing,
+        new_cluster,
+        repair,
+        restore,
+        stored_addresses,
+    )
 else:
     __getattr__ = submodule_loader(__name__)

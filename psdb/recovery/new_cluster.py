@@ -18,6 +18,7 @@ from psdb.cli.argument_types import SetAddress
 from psdb.launch.cluster_file import HOST
 from psdb.launch.data_directory import CONFIG, DirectoryError
 from psdb.recovery.new_config import initial_config
+from psdb.recovery.stored_addresses import COORDINATORS, documents, rewrite, with_new_hosts
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import split_address
 from psdb_base.identifiers.cluster_ids import restored_id
@@ -27,9 +28,6 @@ from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_store.engine import Engine
 from psdb_wire.connectors import addresses, set_name
 
-_COORDINATORS: Final = ("ddlCoordinators", "migrationCoordinators", "transaction_coordinators")
-"""The collections in `config` whose documents name other servers, in these fields:"""
-_HOST_FIELDS: Final = ("host", "toHost")
 _PORT_MAX: Final = 65_535
 
 
@@ -97,29 +95,29 @@ class NewCluster:
         """Make a restored member one of the new cluster."""
         if name == CONFIG:
             await self._rewrite_catalog(engine)
-        _rewrite(engine, "admin", VERSION_COLLECTION, self._identity)
-        for collection in _COORDINATORS:
-            _rewrite(engine, "config", collection, self._with_new_hosts)
+        rewrite(engine, "admin", VERSION_COLLECTION, self._identity)
+        for collection in COORDINATORS:
+            rewrite(engine, "config", collection, lambda row: with_new_hosts(row, self._new_host))
         await engine.committed(engine.log_end)
 
     async def _rewrite_catalog(self, engine: Engine) -> None:
-        rows = _documents(engine, "config", "shards")
+        rows = documents(engine, "config", "shards")
         self.check_names([row["_id"] for row in rows if "engine" in row])
         for row in rows:
             if "engine" not in row and row["_id"] not in self._members:
                 raise DirectoryError(f"the directory lacks the shard {row['_id']}")
             if row["_id"] in self._hosts and row["host"].endswith(":0"):
                 raise DirectoryError("the servers of a single-process cluster have no addresses")
-        _rewrite(engine, "config", "shards", self._shard)
-        _rewrite(engine, "config", LOGINS, lambda row: {**row, "_id": self._new_host(row["_id"])})
-        _rewrite(engine, "config", "mongos", lambda _: None)  # tools would contact these routers
-        _rewrite(engine, "config", "changelog", self._history)
-        _rewrite(engine, "config", "actionlog", self._history)
+        rewrite(engine, "config", "shards", self._shard)
+        rewrite(engine, "config", LOGINS, lambda row: {**row, "_id": self._new_host(row["_id"])})
+        rewrite(engine, "config", "mongos", lambda _: None)  # tools would contact these routers
+        rewrite(engine, "config", "changelog", self._history)
+        rewrite(engine, "config", "actionlog", self._history)
         version = engine.collection("config", "version") or await engine.create_collection(
             "config", "version", {}
         )
         with engine.unit() as unit:
-            old = next(iter(_documents(engine, "config", "version")), {})
+            old = next(iter(documents(engine, "config", "version")), {})
             unit.put(version, {"_id": 1, **old, "clusterId": self._id})
             unit.commit()
 
@@ -160,26 +158,17 @@ class NewCluster:
     def _new_host(self, host: str) -> str:
         return self._moved.get(set_name(host) or host, host)
 
-    def _with_new_hosts(self, row: Document) -> Document:
-        """Return a coordinator's document with the new hosts, also those of its participants."""
-        moved: Document = {
-            name: self._new_host(row[name]) for name in _HOST_FIELDS if type(row.get(name)) is str
-        }
-        if "participants" in row:
-            moved["participants"] = [self._with_new_hosts(one) for one in row["participants"]]
-        return row | moved
-
 
 async def detach(engine: Engine) -> None:
     """Remove everything by which one server of a cluster would contact the others."""
-    _rewrite(
+    rewrite(
         engine,
         "admin",
         VERSION_COLLECTION,
         lambda row: None if row["_id"] == SHARD_IDENTITY else row,
     )
-    for collection in _COORDINATORS:
-        _rewrite(engine, "config", collection, lambda _: None)
+    for collection in COORDINATORS:
+        rewrite(engine, "config", collection, lambda _: None)
     await engine.committed(engine.log_end)
 
 
@@ -209,24 +198,3 @@ def _new_hosts(configs: dict[str, Document | None], placement: Placement) -> dic
                 raise DirectoryError(f"two servers would have the address {host}")
             taken.add(split_address(host.lower()))
     return hosts
-
-
-def _documents(engine: Engine, db: str, name: str) -> list[Document]:
-    c = engine.collection(db, name)
-    return [] if c is None else [record.document() for record in c.scan(None, c.count)]
-
-
-def _rewrite(
-    engine: Engine, db: str, name: str, change: Callable[[Document], Document | None]
-) -> None:
-    """Replace each document of a collection by the result of `change`, or delete it for None."""
-    if (c := engine.collection(db, name)) is None:
-        return
-    changed = [(old, change(old)) for old in _documents(engine, db, name)]
-    with engine.unit() as unit:
-        for old, new in changed:
-            if new is None or new["_id"] != old["_id"]:
-                unit.remove(c, old["_id"])
-        for new in filter(None, (new for _, new in changed)):
-            unit.put(c, new)
-        unit.commit()

@@ -7,11 +7,10 @@ restored catalog names.
 
 from __future__ import annotations
 
-from collections import Counter
 from pathlib import Path
 
-from psdb.launch.layout import HOST, Layout, Process
-from psdb.launch.shape import MEMBERS_MAX, Shape
+from psdb.launch.layout import HOST, Layout, Process, layout_shape
+from psdb.launch.shape import Shape
 from psdb.recovery.new_config import seed_of
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import split_address
@@ -37,7 +36,7 @@ def write(dbpath: Path, members: dict[Path, Document | None]) -> Shape | None:
             for number, (_, port) in enumerate(addresses)
         ]
         first_members[f"{name}-{seed_of(config)}"] = directory
-    if (shape := _shape(Counter(process.replica_set for process in processes))) is None:
+    if (shape := layout_shape(processes)) is None:
         return None
     if shape.replica_set:
         processes = []  # a replica set alone is initiated again, on any ports
@@ -46,15 +45,3 @@ def write(dbpath: Path, members: dict[Path, Document | None]) -> Shape | None:
             (dbpath / name).symlink_to(directory.relative_to(dbpath))
     Layout(dbpath, tuple(processes)).write(real_world().secrets)
     return shape
-
-
-def _shape(sizes: dict[str, int]) -> Shape | None:
-    """Return the smallest shape with these replica sets. `removeShard` leaves gaps among them."""
-    if len(sizes) == 1:
-        return Shape(*sizes.popitem())
-    counts = {f"shard{number}": number + 1 for number in range(MEMBERS_MAX)}
-    config_servers = sizes.pop("config", 0)
-    if not config_servers or sizes.keys() - counts.keys():
-        return None
-    shape = Shape("", max(sizes.values()), max(counts[name] for name in sizes), config_servers)
-    return Shape(routers=2) if shape.is_one_process else shape

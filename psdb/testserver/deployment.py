@@ -408,7 +408,7 @@ class Deployment:
         )
 
 
-async def _cancel_on_exit(child: Child, work: asyncio.Future[None]) -> None:
+async def _cancel_on_exit(child: Child, work: asyncio.Future[list[str]]) -> None:
     """Cancel `work` when a process that it depends on exits."""
     await child.wait()
     work.cancel()

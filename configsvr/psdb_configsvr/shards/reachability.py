@@ -7,6 +7,8 @@ another machine to each of them, and data that has moved to such a shard cannot 
 from __future__ import annotations
 
 import asyncio
+import shlex
+from pathlib import PurePath
 from typing import Final
 
 from psdb_base.documents.values import Document
@@ -18,21 +20,20 @@ from psdb_wire.identity import CONFIG_SERVERS
 from psdb_world.futures import gather
 
 _ANSWER_SECONDS: Final = 3.0
-STEPS_TO_GROW: Final = """\
-this cluster runs in one process, so a shard in another cannot reach its servers. To let it grow,
-stop it, and start its servers separately, where DIR is its data directory:
-  psdb configsvr --port 27019 --dbpath DIR/config
-  psdb shardsvr --port 27018 --dbpath DIR/shard0
-  psdb router --port 27017 --configdb 127.0.0.1:27019
-Give the cluster the new address of its shard, and then repeat this command:
-  psdb shell --port 27017 --eval 'db.adminCommand({addShard: "127.0.0.1:27018", name: "shard0"})'
-With --auth, give all servers the same --keyFile instead."""
+_STEPS_TO_GROW: Final = """\
+this cluster runs in one process, so a shard in another cannot reach its servers. Stop it, and let
+it grow into a cluster of processes, with its other flags as before:
+  psdb up --grow --shards 2 --dbpath {dbpath}
+That starts a second shard, and addShard then accepts further ones. Start those with the cluster's
+--keyFile, which is by default cluster.key in that directory."""
 
 
 async def check_reachable(cluster: ClusterContext, host: str, config_host: str) -> None:
     """Raise unless a new shard reaches the config servers, and it and each shard one another."""
     if config_host == CONFIG_IN_PROCESS and addresses(host) != addresses(config_host):
-        raise MongoError(Code.ILLEGAL_OPERATION, f"Cannot add {host}: {STEPS_TO_GROW}")
+        dbpath = PurePath(cluster.store.storage.engine.dbpath).parent
+        steps = _STEPS_TO_GROW.format(dbpath=shlex.quote(str(dbpath)))
+        raise MongoError(Code.ILLEGAL_OPERATION, f"Cannot add {host}: {steps}")
     await _check_link(cluster, host, config_host, CONFIG_SERVERS)
     await gather([_check_pair(cluster, host, row) for row in cluster.store.shards()])
 

@@ -138,17 +138,15 @@ def test_a_restored_backup_starts_with_the_original_flags(
 
     if "--shards" in flags:
         command = [sys.executable, "-m", "psdb", "up", "--port", "0", "--dbpath"]
-        restored = tmp_path / "single-process"
+        restored = tmp_path / "without-flags"
         good("restore", str(tmp_path / "running"), "--dbpath", str(restored))
-        for has_layout in (True, False):  # an earlier release restored no layout
-            if not has_layout:
-                (restored / "cluster.json").unlink()
-            result = subprocess.run(
-                [*command, restored], capture_output=True, text=True, timeout=60
-            )
-            assert result.returncode != 0
-            assert "multi-process cluster" in result.stderr
-            assert "is ready" not in result.stdout
+        with up(restored) as uri, MongoClient(uri) as client:
+            assert client.one.c.count_documents({}) == 100
+        (restored / "cluster.json").unlink()  # an earlier release restored no layout
+        result = subprocess.run([*command, restored], capture_output=True, text=True, timeout=60)
+        assert result.returncode != 0
+        assert "multi-process cluster" in result.stderr
+        assert "is ready" not in result.stdout
 
 
 @pytest.mark.long

@@ -292,6 +292,17 @@ def test_a_backup(release: str, tmp_path: Path) -> None:
 
 @pytest.mark.workload
 @pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("name", ["killed", "one-process"])
+def test_a_cluster_of_one_process_grows(release: str, name: str, tmp_path: Path) -> None:
+    stored = Stored(release, name)
+    directory = stored.unpack(tmp_path / "data")
+    with Cluster(directory, "--grow", "--shards", "2", "--replicas", "2") as cluster:
+        asyncio.run(check_and_use(stored, ("127.0.0.1", cluster.port), first=True))
+        wait_until(lambda: cluster.same_data(cluster.addresses("shard0"), "shop"), "equal members")
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("release", RELEASES)
 def test_a_cluster_of_processes(release: str, tmp_path: Path) -> None:
     """`psdb up` finds the members of `cluster.json` again, each at its port."""
     stored = Stored(release, "processes")
@@ -300,7 +311,7 @@ def test_a_cluster_of_processes(release: str, tmp_path: Path) -> None:
     ports = [row["port"] for row in json.loads(text)["processes"]]
     if taken := [port for port in ports if not is_free(port)]:
         pytest.skip(f"the members' ports are taken on this machine: {taken}")
-    with Cluster(directory, "--replset", "rs0", "--replicas", str(len(ports))) as cluster:
+    with Cluster(directory) as cluster:
         hosts = [f"127.0.0.1:{port}" for port in ports]
         assert cluster.addresses("rs0") == hosts
         primary = cluster.wait_for_primary(hosts)

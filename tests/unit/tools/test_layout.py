@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from psdb.cli.options import parse, shape_of
 from psdb.launch import data_directory
-from psdb.launch.layout import Layout
+from psdb.launch.layout import Layout, stored_shape
 from psdb.launch.shape import Shape
 
 
@@ -113,3 +114,26 @@ def test_one_of_each_is_one_process() -> None:
     assert Shape().is_one_process
     assert not Shape("rs0").is_one_process
     assert not Shape(routers=2).is_one_process
+
+
+@pytest.mark.parametrize(
+    ("stored", "flags", "expected"),
+    [
+        (None, "", Shape()),
+        (None, "--replicas 3", Shape(replicas=3)),
+        (Shape("", 3, 2, 3, 2), "", Shape("", 3, 2, 3, 2)),
+        (Shape("", 3, 2), "--fork --sharedPort 1", Shape("", 3, 2)),
+        (Shape("", 3, 2), "--shards 3", Shape("", 3, 3)),
+        (Shape("", 3, 2), "--replicas 1", Shape("", 1, 2)),
+        (Shape("", 3, 2), "--replset rs0", Shape("rs0")),
+        (Shape("rs0", 3), "", Shape("rs0", 3)),
+        (Shape("rs0", 3), "--replset rs0", Shape("rs0", 3)),
+        (Shape("rs0", 3), "--replicas 3", Shape("", 3)),
+        (Shape("config", 1), "", Shape("config", 1)),
+    ],
+)
+def test_omitted_counts_are_those_of_the_directory(tmp_path, stored, flags, expected) -> None:
+    if stored is not None:
+        plan(tmp_path, stored)
+    options = parse(["up", "--dbpath", str(tmp_path), *flags.split()], stored_shape=stored_shape)
+    assert shape_of(options) == expected
