@@ -31,7 +31,8 @@ def write_launchers(directory: Path) -> list[Path]:
     directory.mkdir(parents=True, exist_ok=True)
     for path in paths:
         # `exec` keeps the process id, to which the calling tool sends its signals.
-        command = shlex.join([sys.executable, "-P", "-m", "psdb.mongod", path.name])
+        # The server shows `launcher` as its first argument in the process list.
+        command = f'{shlex.quote(sys.executable)} -P -X "launcher=$0" -m psdb.mongod {path.name}'
         path.write_text(f'{_HEADER}exec {command} "$@"\n', encoding="utf-8")
         path.chmod(0o755)
     return paths

@@ -12,12 +12,13 @@ from psdb.cli.config_reader import ConfigError
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
 from psdb.cli.messages import print_error, print_line
 from psdb.cli.options import as_document, build_parser, parse
-from psdb.cli.passwords import hide_passwords, without_passwords
+from psdb.cli.passwords import without_passwords
+from psdb.cli.process_title import appear_as
 from psdb.cli.program import run_server
 from psdb.launch.build_info import build_info
 from psdb.launch.environment import version_flags
 from psdb.mongod.command_line import CommandLine, as_psdb
-from psdb_base import mongodb_versions
+from psdb_base import mongodb_versions, optional
 
 
 def main(
@@ -29,7 +30,7 @@ def main(
         return EXIT_BAD_OPTIONS
     try:
         line = CommandLine(program, arguments)
-        hide_passwords(line.flags)
+        _appear_as(program, arguments, line.flags)
         if line.has("--version"):
             chosen = flag_value([*version_flags(), *line.flags], mongodb_versions.FLAG)
             info = build_info(mongodb_versions.parse(chosen or mongodb_versions.LATEST))
@@ -45,3 +46,12 @@ def main(
         return EXIT_CANNOT_OPEN
     document = as_document(options, []) | {"argv": [program, *without_passwords(line.flags)]}
     return run_server(options, document, ["psdb.mongod", program, *arguments])
+
+
+def _appear_as(program: str, arguments: list[str], flags: list[str]) -> None:
+    """Look like MongoDB's program to the tools that find their servers in the process list."""
+    spellings = zip(arguments, flags, without_passwords(flags), strict=True)
+    shown = [given if flag == redacted else redacted for given, flag, redacted in spellings]
+    path = sys._xoptions.get("launcher", program)  # noqa: SLF001 -- documented
+    if not appear_as(program, [path, *shown]) and shown != arguments:
+        optional.warn_if_absent("setproctitle")

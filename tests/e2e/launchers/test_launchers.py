@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trustme
 from pymongo import MongoClient
 
 import psdb
@@ -33,6 +34,11 @@ from support.waiting import wait_until
 @pytest.fixture
 def mongod(tmp_path: Path) -> Path:
     return write_launchers(tmp_path / "it's a bin")[0]
+
+
+@pytest.fixture(autouse=True)
+def _keep_the_title_of_pytest(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("psdb.mongod.program.appear_as", lambda *_: True)
 
 
 def run(*command: object) -> subprocess.CompletedProcess[str]:
@@ -220,7 +226,7 @@ def test_fork_executes_a_new_interpreter_as_on_macos(tmp_path, module, call):
         with MongoClient("127.0.0.1", int(port)) as client:
             pid = client.admin.command("serverStatus")["pid"]
         assert re.findall(r"forked process: (\d+)", done.stdout) == [str(pid)]
-        assert " -P -m psdb" in processes.command_line(pid)
+        assert "PSDB_READY_DESCRIPTOR" in processes.inspect(pid).environ()  # as of its exec
     finally:
         run(*command, "--shutdown")
 
@@ -258,6 +264,22 @@ def test_the_script_worker_keeps_the_library_path(tmp_path, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems show one title")
+def test_the_process_has_the_name_and_arguments_of_mongod(mongod: Path, tmp_path: Path) -> None:
+    authority = trustme.CA()
+    authority.issue_cert("localhost").private_key_and_cert_chain_pem.write_to_path(
+        key := tmp_path / "a key.pem"
+    )
+    flags = ["--port", "0", "-dbpath", str(tmp_path), "--tlsMode=allowTLS"]
+    flags += ["--tlsCAFile", str(key), "--tlsCertificateKeyFile", str(key)]
+    flags.append("-tlsCertificateKeyFilePassword")
+    with started(mongod, *flags, "x") as (client, _):
+        process = processes.inspect(client.admin.command("serverStatus")["pid"])
+        assert process.name() == "mongod"
+        # A kernel without PR_SET_MM_MAP adds empty arguments.
+        assert list(filter(None, process.cmdline())) == [str(mongod), *flags, "<password>"]
+
+
 def test_fork_and_shutdown(mongod: Path, tmp_path: Path) -> None:
     log, pid = tmp_path / "mongod.log", tmp_path / "mongod.pid"
     log.write_text("old\n")
