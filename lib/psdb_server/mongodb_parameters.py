@@ -10,7 +10,7 @@ import re
 from fnmatch import fnmatchcase
 from typing import Final
 
-from psdb_server.parameter_table import FIXED_MEMORY, OWN_PLANNER, PARAMETERS
+from psdb_server.parameter_table import FIXED_MEMORY, OWN_PLANNER, OWN_SHARDING, PARAMETERS
 
 WITHOUT_EFFECT: Final = {
     "PSDB does not use WiredTiger": """
@@ -37,7 +37,7 @@ WITHOUT_EFFECT: Final = {
         maxNumSyncSource* maxSyncSource* rollbackRemote* mirrorReads* heartBeatFrequencyMs
         replicaSetMonitorProtocol localThresholdMs waitForSecondary* preImagesCollection*
         useSlowCollectionTruncate* *InSingleOplogEntry*""",
-    "it tunes MongoDB's implementation of sharding": """
+    OWN_SHARDING: """
         balancer* chunkMigration* chunkDefragmentation* migrateClone* migrationLock*
         useBatchedDeletes* receiveChunk* autoMergerMax* autoMergerThrottling*
         catalogCache* routingTableCache* persistedChunkCache* loadRoutingTable* enableFinerGrained*
@@ -57,13 +57,14 @@ WITHOUT_EFFECT: Final = {
         internalQueryCache* internalQueryPlan* internalQueryEnumeration* internalQueryExecYield*
         internalQuerySlotBased* internalQueryCollectionMax* internalQueryMaxScansToExplode
         internalDocumentSourceCursor*""",
+    "every start replays the whole log": "recoverFromOplogAsStandalone startupRecoveryForRestore",
     "only the owner can read PSDB's files": "honorSystemUmask",
 }
 """Maps a reason to the `fnmatch` patterns of the parameters that are accepted with a notice."""
 
 REFUSED: Final = {
     "it is a security setting that PSDB cannot enforce": """
-        authenticationMechanisms allowRolesFromX509Certificates clientSourceAuthentication*
+        allowRolesFromX509Certificates clientSourceAuthentication*
         enforceUserClusterSeparation enableAccessToUserRoles sasl* aws* ocsp* openssl* sslWithhold*
         tlsCATrusts tlsCluster* tlsOCSP* tlsX509Cluster* javascriptProtection
         enableExternalScripting processUmask preAuth* capMemory* startupAuthSchemaValidation

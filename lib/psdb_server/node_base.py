@@ -174,7 +174,7 @@ class NodeBase:
         """Expire idle cursors and sessions."""
         await self.cursors.expire(self.parameters["cursorTimeoutMillis"] / 1000)
         self.held_grants.forget_closed_cursors(self.session_of)
-        for lsid in self.sessions.expired():
+        for lsid in self.sessions.expired(self.parameters.session_seconds):
             await self.end_session(lsid)
 
     def end_transaction(self, lsid: SessionId) -> None:

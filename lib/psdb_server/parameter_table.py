@@ -37,8 +37,10 @@ class Parameter(Struct, frozen=True):
 
 FIXED_MEMORY: Final = "PSDB's memory limits for stages and operators are fixed"
 OWN_PLANNER: Final = "it tunes MongoDB's query planner and execution engines"
+OWN_SHARDING: Final = "it tunes MongoDB's implementation of sharding"
 _DURABLE: Final = "acknowledged writes are already synced"
 _INDEX_MEMORY: Final = "index builds have no memory limit of their own"
+_NO_CHECKS: Final = "a shard's or config server's directory can always be started in another role"
 _NO_FTDC: Final = "no diagnostic data is collected"
 _NO_KEYS: Final = "cluster times are signed with the servers' key"
 _NO_LAG: Final = "writes wait for a majority, which bounds replication lag"
@@ -55,10 +57,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "allowMultipleArbiters": Parameter(False, "bool", at_runtime=False),
     "authSchemaVersion": Parameter(5, "int", at_startup=False, at_runtime=False),
     "authenticationMechanisms": Parameter(
-        ["MONGODB-X509", "SCRAM-SHA-1", "SCRAM-SHA-256"],
-        "object",
-        at_startup=False,
-        at_runtime=False,
+        ["MONGODB-X509", "SCRAM-SHA-1", "SCRAM-SHA-256"], "mechanisms", at_runtime=False
     ),
     "autoMergerIntervalSecs": Parameter(3600, "int"),
     "automationServiceDescriptor": Parameter("", "string", most=64),
@@ -73,6 +72,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "diagnosticDataCollectionFileSizeMB": Parameter(10, "int", least=1, idle=_NO_FTDC),
     "diagnosticDataCollectionPeriodMillis": Parameter(1000, "int", least=100, idle=_NO_FTDC),
     "disableJavaScriptJIT": Parameter(True, "bool", idle="the JavaScript engine has no JIT"),
+    "disableResumableRangeDeleter": Parameter(False, "bool"),
     "disableSplitHorizonIPCheck": Parameter(False, "bool", at_runtime=False),
     "disabledOptimizations": Parameter([], "optimizations"),
     "enableFlowControl": Parameter(True, "bool", idle=_NO_LAG),
@@ -100,16 +100,17 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "internalQueryMaxBlockingSortMemoryUsageBytes": Parameter(100 * 1024 * 1024, "int", least=0),
     "internalQueryMaxPushBytes": Parameter(100 * 1024 * 1024, "int", above=0, idle=FIXED_MEMORY),
     "journalCommitInterval": Parameter(100, "int", least=1, most=500, idle=_DURABLE),
-    "localLogicalSessionTimeoutMinutes": Parameter(30, "int", at_startup=False, at_runtime=False),
+    "localLogicalSessionTimeoutMinutes": Parameter(30, "int", at_runtime=False),
     "logComponentVerbosity": Parameter(VERBOSITY, "verbosity"),
     "logLevel": Parameter(0, "level"),
-    "logicalSessionRefreshMillis": Parameter(
-        300_000, "int", at_startup=False, at_runtime=False, least=1
-    ),
+    "logicalSessionRefreshMillis": Parameter(300_000, "int", at_runtime=False),
     "maxAcceptableLogicalClockDriftSecs": Parameter(
         Int64(AHEAD_SECONDS_MAX), "long", at_runtime=False, above=0
     ),
     "maxBlocksSizeMB": Parameter(-1, "int", least=-1),
+    "maxCatchUpPercentageBeforeBlockingWrites": Parameter(
+        10, "int", least=0, most=100, idle=OWN_SHARDING
+    ),
     "maxIndexBuildMemoryUsageMegabytes": Parameter(200.0, "double", idle=_INDEX_MEMORY),
     "maxSessions": Parameter(1_000_000, "int", at_runtime=False, least=1),
     "maxTimeMSForHedgedReads": Parameter(150, "int", least=0, idle=_ONE_COPY),
@@ -129,6 +130,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "scramIterationCount": Parameter(10_000, "int", least=5000),
     "scramSHA256IterationCount": Parameter(15_000, "int", least=5000),
     "searchVisibilityDelayMillis": Parameter(0, "int", least=0),
+    "skipShardingConfigurationChecks": Parameter(False, "bool", at_runtime=False, idle=_NO_CHECKS),
     "slowMS": Parameter(100, "int", at_startup=False, at_runtime=False, least=0),
     "syncdelay": Parameter(60.0, "double", least=0, most=3600, idle=_DURABLE),
     "tlsMode": Parameter("disabled", "tls mode", at_startup=False),

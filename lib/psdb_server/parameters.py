@@ -23,6 +23,7 @@ from psdb_server.parameter_table import PARAMETERS, Parameter
 __all__ = ["PARAMETERS", "Parameter", "Parameters", "check_names"]
 
 LOG_LEVEL: Final = "logLevel"
+SESSION_MINUTES: Final = "localLogicalSessionTimeoutMinutes"
 COMPONENTS: Final = "logComponentVerbosity"
 
 
@@ -124,6 +125,16 @@ def _optimizations(name: str, value: Any, _old: Any) -> list[str]:
     return sorted(set(value))
 
 
+def _mechanisms(name: str, value: Any, supported: Any) -> list[str]:
+    """Accept `PLAIN` too, as MongoDB's community edition does, which has no login by it either."""
+    if type(value) is not list:
+        raise MongoError(Code.BAD_VALUE, f"{name} must be a list of names")
+    for mechanism in value:
+        if mechanism not in (*supported, "PLAIN"):
+            raise MongoError(Code.BAD_VALUE, f"Unsupported SASL mechanism '{mechanism}' in {name}")
+    return list(value)
+
+
 def _as_given(_name: str, value: Any, _old: Any) -> Any:
     return value
 
@@ -167,6 +178,7 @@ KINDS: Final[dict[str, Callable[[str, Any, Any], Any]]] = {
     "int": _int,
     "level": _level,
     "long": _long,
+    "mechanisms": _mechanisms,
     "object": _as_given,
     "optimizations": _optimizations,
     "string": _string,
@@ -231,6 +243,16 @@ class Parameters:
         """Operations that take at least this many milliseconds are logged."""
         slow_ms: int = self.values["slowMS"]
         return slow_ms
+
+    @property
+    def session_seconds(self) -> int:
+        """A session ends after it has been idle for this long."""
+        minutes: int = self.values[SESSION_MINUTES]
+        return minutes * 60
+
+    def allows_mechanism(self, name: str) -> bool:
+        """Return whether users may authenticate with a mechanism. Servers are not restricted."""
+        return name in self.values["authenticationMechanisms"]
 
     def set(self, name: str, value: Any) -> Any:
         """Change a parameter at run time and return its old value."""
@@ -312,6 +334,7 @@ _TEXTS: Final[dict[str, Callable[[str], Any]]] = {
     "int": int,
     "level": int,
     "long": int,
+    "mechanisms": lambda text: [name.strip() for name in text.split(",")] if text else [],
     "object": orjson.loads,
     "optimizations": lambda text: text.split(",") if text else [],
     "verbosity": orjson.loads,

@@ -183,7 +183,7 @@ class Router(Node):
     async def reap(self) -> None:
         await super().reap()
         self.owners.expire(self.sessions.last_use)
-        await self._refresher.refresh_if_due()
+        await self._refresher.refresh_if_due(self.parameters["logicalSessionRefreshMillis"])
 
     def expected_shard(self, namespace: str, selector: Callable[[], Document], /) -> str:
         db, _, name = namespace.partition(".")

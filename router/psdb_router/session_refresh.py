@@ -14,7 +14,6 @@ from psdb_router.housekeeping import Housekeeping
 from psdb_server.sessions.logical import LogicalSessions
 from psdb_world.ports import Clock
 
-REFRESH_SECONDS: Final = 300.0
 SESSIONS_PER_COMMAND: Final = 10_000
 
 
@@ -34,8 +33,8 @@ class SessionRefresher:
         self._cursors = cursors
         self._refreshed = clock.monotonic()
 
-    async def refresh_if_due(self) -> None:
-        if self._clock.monotonic() - self._refreshed < REFRESH_SECONDS:
+    async def refresh_if_due(self, interval_ms: int) -> None:
+        if self._clock.monotonic() - self._refreshed < interval_ms / 1000:
             return
         self._refreshed = self._clock.monotonic()
         with_cursors = self._cursors.sessions()

@@ -247,6 +247,7 @@ class Member(Node):
             self.write_admission,
             self.history,
             self.backups,
+            self.parameters.session_seconds,
         )
         self.ttl = TtlMonitor(
             world,

@@ -45,10 +45,7 @@ async def sasl_start(request: Request) -> Reply:
     args = request.args
     mechanism = scram.MECHANISMS.get(args["mechanism"])
     if mechanism is None:
-        raise MongoError(
-            Code.MECHANISM_UNAVAILABLE,
-            f"Received authentication for mechanism {args['mechanism']} which is not enabled",
-        )
+        raise _not_enabled(args["mechanism"])
     options = args.get("options") or {}
     return await _begin(
         request,
@@ -57,6 +54,11 @@ async def sasl_start(request: Request) -> Reply:
         bytes(args["payload"]),
         skips_end=bool(options.get("skipEmptyExchange")),
     )
+
+
+def _not_enabled(mechanism: str) -> MongoError:
+    message = f"Received authentication for mechanism {mechanism} which is not enabled"
+    return MongoError(Code.MECHANISM_UNAVAILABLE, message)
 
 
 async def _begin(
@@ -77,6 +79,12 @@ async def _begin(
     node, connection = request.node, request.connection
     connection.login = None
     name = Name(db, scram.user_of(payload))
+    if not node.parameters.allows_mechanism(mechanism.name):
+        error = _not_enabled(mechanism.name)
+        if not is_speculative:
+            log_failure(request, name, error.message)
+        # MongoDB keeps SCRAM-SHA-256 for its servers, and so refuses a user's login differently.
+        raise scram.failed() if mechanism.name == scram.SHA_256 else error
     document = None if db == EXTERNAL else await node.accounts.document(name)
     stored = None if document is None else document["credentials"].get(mechanism.name)
     if stored is None and document is not None:
@@ -142,7 +150,8 @@ async def hello_fields(request: Request) -> Document:
     if "saslSupportedMechs" in body:
         document = await node.accounts.document(_parse_user(body["saslSupportedMechs"]))
         if document is not None:
-            fields["saslSupportedMechs"] = sorted(document["credentials"], reverse=True)
+            enabled = filter(node.parameters.allows_mechanism, document["credentials"])
+            fields["saslSupportedMechs"] = sorted(enabled, reverse=True)
     speculative = body.get("speculativeAuthenticate")
     if type(speculative) is dict and speculative.get("mechanism") == certificates.MECHANISM:
         with contextlib.suppress(MongoError):

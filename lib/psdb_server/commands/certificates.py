@@ -42,6 +42,8 @@ async def log_in_by_certificate(request: Request, db: Any, user: Any) -> Documen
         if certificate is None or user not in (None, "", name):
             raise scram.failed()
         if not _is_member(request, certificate):
+            if not request.node.parameters.allows_mechanism(MECHANISM):
+                raise scram.failed()
             await _log_in_user(request, Name(EXTERNAL, name))
     except MongoError as error:
         log_failure(request, Name(str(db), name), error.message)

@@ -22,6 +22,7 @@ from psdb_server.commands import authentication, cluster_login
 from psdb_server.dispatch.command import Reply, Request, StreamReply, bind
 from psdb_server.dispatch.operations import shutting_down
 from psdb_server.node_base import NodeBase
+from psdb_server.parameters import SESSION_MINUTES
 from psdb_wire import identity
 from psdb_wire.compression import DEFAULT_ENABLED, negotiate
 from psdb_wire.frames import EXHAUST_ALLOWED
@@ -138,7 +139,7 @@ def _describe(request: Request) -> Document:
         "maxMessageSizeBytes": limits.MESSAGE_BYTES_MAX,
         "maxWriteBatchSize": limits.WRITE_BATCH_COUNT_MAX,
         "localTime": DatetimeMS(node.world.clock.now_ms()),
-        "logicalSessionTimeoutMinutes": limits.SESSION_IDLE_MINUTES,
+        "logicalSessionTimeoutMinutes": node.parameters[SESSION_MINUTES],
         "connectionId": connection.id,
         "minWireVersion": limits.WIRE_VERSION_MIN,
         "maxWireVersion": node.parameters.version.value,

@@ -14,6 +14,7 @@ from psdb_server.arguments.fields import CHECKS, Field, FieldSet
 from psdb_server.arguments.generic import parse_lsid
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.command import Reply, Request, bind
+from psdb_server.parameters import SESSION_MINUTES
 
 if TYPE_CHECKING:
     from psdb_server.node_base import NodeBase
@@ -64,7 +65,7 @@ def _sessions(request: Request) -> list[SessionId]:
 async def start_session(request: Request) -> Reply:
     lsid = SessionId(request.node.world.random.uuid())
     request.node.sessions.touch(lsid)
-    return {"id": lsid.document, "timeoutMinutes": 30}
+    return {"id": lsid.document, "timeoutMinutes": request.node.parameters[SESSION_MINUTES]}
 
 
 async def end_sessions(request: Request) -> Reply:

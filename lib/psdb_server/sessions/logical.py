@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
-from psdb_base.limits import SESSION_IDLE_MINUTES, SESSIONS_MAX
+from psdb_base.limits import SESSIONS_MAX
 from psdb_world.ports import Clock
 
 
@@ -38,9 +38,9 @@ class LogicalSessions:
     def end(self, lsid: SessionId) -> None:
         self.last_use.pop(lsid, None)
 
-    def expired(self) -> list[SessionId]:
-        """Remove and return the sessions unused for thirty minutes."""
-        horizon = self._clock.monotonic() - SESSION_IDLE_MINUTES * 60
+    def expired(self, idle_seconds: float) -> list[SessionId]:
+        """Remove and return the sessions that have been unused for this long."""
+        horizon = self._clock.monotonic() - idle_seconds
         ended = [lsid for lsid, used in self.last_use.items() if used < horizon]
         for lsid in ended:
             del self.last_use[lsid]

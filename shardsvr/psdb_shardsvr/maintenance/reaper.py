@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from psdb_base.limits import SESSION_IDLE_MINUTES
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.core.storage import Storage
@@ -21,6 +20,7 @@ class Reaper:
         admission: WriteAdmission,
         history: History,
         backups: Backups,
+        session_seconds: int,
     ) -> None:
         self.expires_sessions = True
         self._clock = clock
@@ -29,10 +29,10 @@ class Reaper:
         self._admission = admission
         self._history = history
         self._backups = backups
-        self._idle_timeout = IdleTimeout(clock, SESSION_IDLE_MINUTES * 60)
+        self._idle_timeout = IdleTimeout(clock, session_seconds)
 
     async def reap(self) -> None:
-        """Run one pass. A session's record is removed after 30 minutes without a write."""
+        """Run one pass. A session's record is removed after `session_seconds` without a write."""
         # The primary's clock has dated the history, so a secondary measures it by the log alone.
         now_ms = self._clock.now_ms() if self._admission.may_start() else 0
         self._storage.engine.versions.collect(now_ms)

@@ -2,8 +2,8 @@
 
 A range is deleted once no cursor or operation on the primary can still return its documents. The
 primary cannot see the cursors of secondaries, so a donor also waits for `orphanCleanupDelaySecs`,
-unless `orphans.delete_now` ends that delay. The task document in `config.rangeDeletions` is removed
-after the last document.
+or as long as `disableResumableRangeDeleter` is set, unless `orphans.delete_now` ends that delay.
+The task document in `config.rangeDeletions` is removed after the last document.
 """
 
 from __future__ import annotations
@@ -206,6 +206,8 @@ class RangeDeleter:
         collection = self._collection_of(task)
         if collection is not None and stranded.suspect_indexes(collection, task):
             return False  # only those indexes identify stranded documents, and they may be dropped
+        if self._parameters["disableResumableRangeDeleter"]:
+            return True
         age = self._migrations.world.clock.monotonic() - self._first_seen[bytes(task["_id"])]
         return bool(age < self._parameters["orphanCleanupDelaySecs"])
 

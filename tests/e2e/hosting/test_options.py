@@ -171,7 +171,7 @@ def test_parameters(mongod, capsys):
     assert options.parameters == {"notablescan": "1"}
     assert "'tcmallocReleaseRate' has no effect" in capsys.readouterr().err
     with pytest.raises(SystemExit, match="2"):
-        mongod("--setParameter=authenticationMechanisms=SCRAM-SHA-256")
+        mongod("--setParameter=enforceUserClusterSeparation=false")
     assert "security setting" in capsys.readouterr().err
     for name in (name for name, row in PARAMETERS.items() if row.at_startup):
         notices = mongodb_parameters.remove_unimplemented(kept := {name: "1"})

@@ -208,12 +208,19 @@ def test_tools_connect_and_log_in(secure: Server, authority: Authority, tmp_path
 
 
 @pytest.mark.workload
+@pytest.mark.parametrize(("mechanisms", "code"), [("", 11), ("SCRAM-SHA-256", 18)])
 def test_servers_authenticate_each_other_by_certificate(
-    tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path,
+    authority: Authority,
+    monkeypatch: pytest.MonkeyPatch,
+    mechanisms: str,
+    code: int,
 ) -> None:
     monkeypatch.setenv("MONGO_INITDB_ROOT_USERNAME", "root")
     monkeypatch.setenv("MONGO_INITDB_ROOT_PASSWORD", "p")
     given = flags(authority, "requireTLS", "--clusterAuthMode", "x509")
+    if mechanisms:
+        given = [*given, f"--setParameter=authenticationMechanisms={mechanisms}"]
     with Cluster(tmp_path / "data", "--shards", "1", "--replicas", "2", *given) as cluster:
         assert cluster.uri.endswith("/?tls=true")
         options = {"tlsCAFile": authority.file, "username": "root", "password": "p"}
@@ -227,4 +234,4 @@ def test_servers_authenticate_each_other_by_certificate(
         ) as stranger:
             with pytest.raises(OperationFailure) as refused:
                 stranger["$external"].command("authenticate", mechanism="MONGODB-X509")
-            assert refused.value.code == 11
+            assert refused.value.code == code

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 import pytest
 from bson.binary import Binary
 from bson.int64 import Int64
 
 from psdb_router import housekeeping
-from psdb_router.session_refresh import REFRESH_SECONDS
+from psdb_shardsvr.commands.table import MEMBER_COMMANDS
+from psdb_shardsvr.member import Member
 from sim.operations.scripted import A, B, scripted
+from sim.replicas import OPTIONS, SimReplicas
+from support.sim_members import command
 
 
 def session(number):
@@ -95,4 +99,23 @@ async def test_sessions_are_refreshed_on_the_shards_after_a_dead_one(cluster):
     last_use = cluster.primary(B).member.sessions.last_use
     lsid = next(one for one in last_use if one.id == bytes(session(1)["id"]))
     used = last_use[lsid]
-    await cluster.until(lambda: last_use[lsid] > used, seconds=2 * REFRESH_SECONDS)
+    await cluster.until(lambda: last_use[lsid] > used, seconds=600)
+
+
+@pytest.mark.workload
+def test_the_session_timeout_is_a_parameter():
+    async def script(replicas):
+        run = partial(command, replicas, node := replicas.primary())
+        assert (await run({"hello": 1}))["logicalSessionTimeoutMinutes"] == 2
+        assert (await run({"startSession": 1}))["timeoutMinutes"] == 2
+        await run({"insert": "c", "documents": [{}, {}]}, "db")
+        await run({"find": "c", "batchSize": 1, "lsid": session(1)}, "db")
+        await asyncio.sleep(110)
+        assert node.member.cursors.open
+        await asyncio.sleep(50)
+        assert not node.member.cursors.open
+
+    replicas = SimReplicas(1)
+    options = OPTIONS | {"setParameter": {"localLogicalSessionTimeoutMinutes": "2"}}
+    replicas.nodes[0].make = lambda world: Member(world, MEMBER_COMMANDS, options, "/data")
+    replicas.run(script)

@@ -30,6 +30,18 @@ async def test_a_change_stream_holds_no_orphans(cluster):
 
 
 @pytest.mark.workload
+@scripted
+async def test_a_disabled_deleter_keeps_the_orphans(cluster):
+    await cluster.shard(DOCUMENTS, [10])
+    await set_parameters(cluster, orphanCleanupDelaySecs=0, disableResumableRangeDeleter=True)
+    await cluster.move(15, B)
+    await asyncio.sleep(10)
+    assert cluster.part(A).count == 20
+    await set_parameters(cluster, disableResumableRangeDeleter=False)
+    await cluster.until(lambda: cluster.part(A).count == 10, seconds=3)
+
+
+@pytest.mark.workload
 @scripted(members=3)
 async def test_a_cursor_on_a_secondary_survives_a_migration(cluster):
     await cluster.shard(DOCUMENTS, [10])

@@ -50,16 +50,21 @@ def read_roles(request: Request[Member], rows: list[Any], store: AccountStore) -
     return list(dict.fromkeys(names))
 
 
-def _mechanisms(args: Document) -> list[str]:
+def _mechanisms(node: Node, args: Document) -> list[str]:
     mechanisms = args.get("mechanisms")
     digested = args.get("digestPassword", True)
     if mechanisms is None:
-        mechanisms = [scram.SHA_1, scram.SHA_256]
+        mechanisms = list(filter(node.parameters.allows_mechanism, scram.MECHANISMS))
+        if not mechanisms:
+            message = "User document needs 'credentials' field to be a non-empty object"
+            raise MongoError(Code.BAD_VALUE, message)
     if not mechanisms:
         raise MongoError(Code.BAD_VALUE, "mechanisms field must not be empty")
     for name in mechanisms:
         if name not in scram.MECHANISMS:
             raise MongoError(Code.BAD_VALUE, f"Unknown auth mechanism '{name}'")
+        if not node.parameters.allows_mechanism(name):
+            raise MongoError(Code.BAD_VALUE, f"{name} not supported in authMechanisms")
     if scram.SHA_256 in mechanisms and not digested:
         raise MongoError(Code.BAD_VALUE, "Use of SCRAM-SHA-256 requires undigested passwords")
     return list(mechanisms)
@@ -69,13 +74,13 @@ def _credentials(node: Node, name: Name, args: Document) -> Document:
     """Return the credentials to store for a new password, by mechanism."""
     password = args["pwd"]
     if not password:
-        if scram.SHA_256 in _mechanisms(args):
+        if scram.SHA_256 in _mechanisms(node, args):
             raise MongoError(
                 50687, "Error preflighting UTF-8 conversion: U_STRING_NOT_TERMINATED_WARNING"
             )
         raise MongoError(Code.BAD_VALUE, "Password cannot be empty")
     stored: Document = {}
-    for mechanism_name in _mechanisms(args):
+    for mechanism_name in _mechanisms(node, args):
         mechanism = scram.MECHANISMS[mechanism_name]
         secret = scram.prepared(
             mechanism, name.name, password, digested=not args.get("digestPassword", True)
@@ -146,14 +151,14 @@ async def update_user(request: Request[Member]) -> Reply:
     if not given:
         raise MongoError(Code.BAD_VALUE, "Must specify at least one field to update in updateUser")
     if "mechanisms" in args and "pwd" not in args:
-        _keep_only(store, name, _mechanisms(args))
+        _keep_only(store, name, _mechanisms(request.node, args))
     secret = _credentials(request.node, name, args) if "pwd" in args else None
     collection = await store.ready(USERS)
     document = _existing(store, name, f"User {name} not found")
     if secret is not None:
         document["credentials"] = secret
     elif "mechanisms" in args:
-        kept = _keep_only(store, name, _mechanisms(args))
+        kept = _keep_only(store, name, _mechanisms(request.node, args))
         document["credentials"] = kept
     if "customData" in args:
         document["customData"] = args["customData"]
