@@ -18,7 +18,13 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+)
 from typing import Any, Final, TypeAlias
 
 from bson.binary import UUID_SUBTYPE, Binary
@@ -37,6 +43,7 @@ from psdb_store.indexes.specifications import is_true, same_or_conflict
 from psdb_store.log.journal import Journal
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.segments import WITH_SPANS
+from psdb_store.own_indexes import OwnIndexes, is_constraint
 from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
 from psdb_store.records.collection import Collection, join_options
 from psdb_store.state_machine import StateMachine
@@ -83,6 +90,7 @@ class CatalogChanges:
     Attributes:
         lock: Held by the operation in progress.
         last: The log index and cluster time of the last change that was logged here.
+        own_indexes: Set while a standalone is still a member of its replica set.
     """
 
     def __init__(
@@ -105,6 +113,7 @@ class CatalogChanges:
         self._slice_documents = slice_documents
         self.lock = lock
         self.last = (0, 0)
+        self.own_indexes: OwnIndexes | None = None
 
     async def _log(
         self,
@@ -145,6 +154,10 @@ class CatalogChanges:
             block.release()
 
         try:
+            own = self.own_indexes
+            if own is not None and len(changes) == 1 and own.takes(*changes[0]):
+                effect()
+                return self._state.versions.commit_index
             effects = [
                 b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
                 for c, change in changes
@@ -175,6 +188,15 @@ class CatalogChanges:
                 yield
             finally:
                 self.lock.release()
+
+    def _exclusive_for(self, ns: str, *specs: Document) -> AbstractAsyncContextManager[None]:
+        """Like `_exclusive`, for a change of indexes with these specifications.
+
+        No coordinator reaches a standalone, so its prepared transactions would never end. An index
+        without constraints cannot invalidate them, and they compute their keys again at the commit.
+        """
+        is_own = self.own_indexes is not None and not any(map(is_constraint, specs))
+        return self.lock if is_own and self._state.prepared.undecided(ns) else self._exclusive(ns)
 
     # -- collections -----------------------------------------------------------------------------
 
@@ -422,7 +444,7 @@ class CatalogChanges:
                     c, indexes, self._slice_documents, lambda: self._journal.end.index, progress
                 )
             with waiting():
-                async with self._exclusive(ns):
+                async with self._exclusive_for(ns, *(index.spec for index in indexes)):
                     builds.check_not_aborted(c, indexes)
                     await self._finish_indexes(c, indexes, by)
         finally:
@@ -477,7 +499,7 @@ class CatalogChanges:
             await builds.stop(c.building[name])
             if name not in c.indexes:  # the build was aborted before it finished
                 return
-        async with self._exclusive(ns):
+        async with self._exclusive_for(ns, *_spec_of(c, name)):
             self._check(c, ns)
             if name not in c.indexes:
                 raise MongoError(Code.INDEX_NOT_FOUND, f"index not found with name [{name}]")
@@ -501,7 +523,7 @@ class CatalogChanges:
 
         A value of False or None removes the option.
         """
-        async with self._exclusive(ns):
+        async with self._exclusive_for(ns, dict(changes), *_spec_of(c, name)):
             self._check(c, ns)
             if name not in c.indexes:
                 raise MongoError(Code.INDEX_NOT_FOUND, f"cannot find index {name} for ns {c.ns}")
@@ -555,6 +577,10 @@ def _create(c: Collection, options: Document) -> Document:
 def _drop(c: Collection) -> Document:
     """Return the catalog change that drops a collection or view."""
     return {"drop": c.name, "view": True} if c.is_view else {"drop": c.name, "count": c.count}
+
+
+def _spec_of(c: Collection, name: str) -> list[Document]:
+    return [c.indexes[name].spec] if name in c.indexes else []
 
 
 def _blocker(c: Collection, specs: list[Document]) -> asyncio.Event | None:

@@ -105,9 +105,11 @@ def without_data(
         pager=Pager(world, dbpath, options, cache, state.versions),
         saved=position,
         saved_format=1,
+        saved_indexes=0,
         next_file=max(map(file_number, data_paths(disk, dbpath)), default=0) + 1,
         session_file=SessionFile(),
         commit=position.index,
+        unsettled=[],
         log_bytes=0,
         terms=((position.index, 0), []),
     )

@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext
+from functools import partial
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -45,11 +46,12 @@ from psdb_store.full_disk import SpaceWaiter
 from psdb_store.indexes.builds import Progress
 from psdb_store.indexes.index import Index
 from psdb_store.log.entry import LogEntry
-from psdb_store.log.hard_state import OPLOG_BYTES, WITNESS, has_standalone_writes
+from psdb_store.log.hard_state import OPLOG_BYTES, OWN_INDEXES, WITNESS, has_standalone_writes
 from psdb_store.log.log_reader import LogReader
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.raft_log import RaftLog
 from psdb_store.options import StoreOptions
+from psdb_store.own_indexes import OwnIndexes
 from psdb_store.records import record
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
@@ -68,6 +70,10 @@ __all__ = ["LOCK_NAME", "Engine", "LogEntry", "ReadView", "StoreOptions", "Write
 
 STALL_SECONDS: Final = 0.5
 """A healthy set commits within this time, which is less than the default election timeout."""
+LEFT_SET: Final = (
+    "This write has taken the member out of its replica set. It can rejoin only with an empty data "
+    "directory, or by a forced reconfiguration"
+)
 
 
 class Engine:
@@ -237,20 +243,20 @@ class Engine:
                         raise
                     recovered = without_data(world, dbpath, clock, options, error)
                 engine = cls(world, dbpath, clock, options, recovered, release)
-                await engine._begin(recovered.commit)
+                await engine._begin(recovered)
         except BaseException:
             release()
             raise
         return engine
 
-    async def _begin(self, commit: int) -> None:
+    async def _begin(self, recovered: Recovered) -> None:
         options = self.options
         if options.gc_freeze:
             collector.gc_freeze()
         if options.alone and self.state.applier.applied.index < self.log_end:
             self._keep_delay()
         elif options.alone and self._is_one_of_several and not self.has_standalone_writes:
-            self._keep_membership(commit)
+            self._keep_membership(recovered)
         elif options.alone:
             await self._elect_itself()
         if options.background and not isinstance(self.writer.failure, StorageDamagedError):
@@ -265,9 +271,13 @@ class Engine:
         return not self.checkpointer.is_held and not self._keeps_files
 
     @property
+    def keeps_membership(self) -> bool:
+        """Whether this is a standalone that a log entry would take out of its replica set."""
+        return self.writer.before_append is not None
+
+    @property
     def _keeps_files(self) -> bool:
-        """Whether the engine only reads: on a read-only disk, or after `_keep_membership`."""
-        return self.world.disk.is_read_only or self.writer.before_append is not None
+        return self.world.disk.is_read_only or self.keeps_membership
 
     @property
     def _is_one_of_several(self) -> bool:
@@ -279,6 +289,11 @@ class Engine:
         memberships = self.state.memberships
         return bool(memberships) and has_standalone_writes(self.member.marks, memberships[-1][0])
 
+    @property
+    def has_own_indexes(self) -> bool:
+        """Whether this member has ever changed an index without a log entry."""
+        return OWN_INDEXES in self.member.marks
+
     def _keep_delay(self) -> None:
         """Serve a delayed member's data as a standalone. A write would follow unapplied entries."""
         self.writer.failure = self.writer.refusal = MongoError(
@@ -288,12 +303,15 @@ class Engine:
         )
         self.writer.before_append = self.writer.check_writable
 
-    def _keep_membership(self, commit: int) -> None:
-        """Serve a member's data as a standalone, and change no file before the first write.
+    def _keep_membership(self, recovered: Recovered) -> None:
+        """Serve a member's data as a standalone, and keep its log and checkpoint until it writes.
 
         The end of the log counts as committed only in memory, because the set may yet discard it.
         """
-        writer, journal = self.writer, self.journal
+        writer, journal, commit = self.writer, self.journal, recovered.commit
+        self._changes.own_indexes = OwnIndexes(
+            self.member, commit, recovered.saved.index, recovered.unsettled
+        )
         writer.term, writer.entry_format = self.member.term + 1, self.raft_log.log_format()
         writer.advance_to_next_second()
 
@@ -304,6 +322,8 @@ class Engine:
                 self.fail_disk(error, "the member's file")
                 writer.check_writable()
             writer.before_append, journal.commit = None, lambda: self.versions.commit_index
+            self._changes.own_indexes = None
+            self.log.warning(7100043, LEFT_SET)
 
         writer.before_append, journal.commit = leave_set, lambda: commit
 
@@ -618,9 +638,20 @@ class Engine:
         """Save the state as of the end of the log to the data files."""
         if self._keeps_files:
             return
+        await self._save(partial(self.checkpointer.run, is_closing=self.is_closed))
+
+    async def compact(self, c: Collection) -> None:
+        """Rewrite a collection's data file, if the disk has room for that."""
+        c.rewrite = True
+        if self.keeps_membership and not self.world.disk.is_read_only:
+            await self._save(partial(self.checkpointer.compact_saved, c))
+        else:
+            await self.checkpoint()
+
+    async def _save(self, run: Callable[[], Awaitable[None]]) -> None:
         self.check_not_damaged()
         try:
-            await self.checkpointer.run(is_closing=self.is_closed)
+            await run()
             self.totals.note_checkpoint()
             self.log.debug(1, 7100011, "Checkpoint completed", index=self.commit_index)
         except OSError as error:

@@ -69,7 +69,7 @@ class SpaceWaiter:
     async def _store_term(self) -> None:
         """Store the term and vote, which may be what failed."""
         engine, member = self._engine, self._engine.member
-        if engine.writer.before_append is not None:
+        if engine.keeps_membership:
             return  # a member that runs as a standalone has not written yet
         term = max(member.term + engine.options.alone, engine.journal.end.term)
         await member.advance(term, member.vote if term == member.term else None)
@@ -80,6 +80,6 @@ class SpaceWaiter:
         engine.journal.resume()
         engine.writer.failure = engine.writer.refusal = None
         engine.log.info(7100017, "The disk has space again; accepting writes")
-        if engine.options.alone and engine.writer.before_append is None:
+        if engine.options.alone and not engine.keeps_membership:
             engine.raft_log.begin_term(engine.member.term)
         engine.on_resumed()

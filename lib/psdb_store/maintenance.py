@@ -14,8 +14,7 @@ async def compact(engine: Engine, c: Collection) -> None:
 
     Raises OutOfDiskSpace (14031) if the disk has no room for the copy.
     """
-    c.rewrite = True
-    await engine.checkpoint()
+    await engine.compact(c)
     if (data := c.data) is not None and not c.dropped and data.garbage_bytes:
         if not has_room(engine.world.disk, engine.dbpath, data.size - data.garbage_bytes):
             raise DiskFullError(f"a copy of {c.ns}")

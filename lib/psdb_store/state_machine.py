@@ -42,6 +42,7 @@ class StateMachine:
         memberships: The (log index, document) of each replica set configuration in the log, oldest
             first. The first is the one in effect at the commit index.
         catalog_index: Index of the last applied catalog entry.
+        opened_at: The index of the checkpoint from which this state was loaded.
         last_at: Cluster time of the last applied entry, as an integer.
         last_wall: Its wall time in milliseconds.
         undone: Number of entries undone since startup.
@@ -63,6 +64,7 @@ class StateMachine:
         self.waiters = CommitWaiters()
         self.memberships: list[tuple[int, Document]] = []
         self.catalog_index = 0
+        self.opened_at = position.index
         self.last_at = 0
         self.last_wall = time.time * 1000
         self.undone = 0

@@ -21,7 +21,7 @@ from psdb.tools.health import Servers, in_thread
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 from psdb_base.version import PSDB_VERSION
-from psdb_server.diagnostics import findings, survey, verdict
+from psdb_server.diagnostics import findings, index_differences, survey, verdict
 from psdb_server.diagnostics.findings import SILENT
 from psdb_server.diagnostics.survey import Answer
 from psdb_world.real import RealClock
@@ -60,6 +60,7 @@ class StatusReport:
         try:
             answers = await survey.ask_all(self._seeds, self._examine, set_name)
             self._check_answered(answers)
+            await index_differences.add_lists(answers, self._servers.run, PyMongoError)
             is_writable, found, members = verdict.reach(answers, RealClock().now_ms(), set_name)
             first = next((one for one in answers if one.hello), answers[0])
             status |= {"address": first.address, "kind": _kind(first.hello)}

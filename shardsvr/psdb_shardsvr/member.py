@@ -57,6 +57,7 @@ from psdb_shardsvr.middleware.admissions import Admissions
 from psdb_shardsvr.middleware.direct_access import DirectAccess
 from psdb_shardsvr.middleware.direct_writes import DirectWrites
 from psdb_shardsvr.middleware.local_database import LocalDatabase
+from psdb_shardsvr.middleware.membership import Membership
 from psdb_shardsvr.middleware.read_concern import ReadConcernLayer
 from psdb_shardsvr.middleware.stacks import command_stack, transaction_stack
 from psdb_shardsvr.middleware.transactions import StatementSteps
@@ -385,6 +386,7 @@ class Member(Node):
             self.write_layers,
             self.local_database,
             direct,
+            Membership(storage) if replica_set is None else None,
         )
         in_transactions = transaction_stack(
             admissions, self.acquisitions, statements, self.write_layers, direct
@@ -501,8 +503,8 @@ class Member(Node):
             20547,
             "Document(s) exist in 'system.replset', but started without --replSet. Restart with "
             "--replSet unless you are doing maintenance. The TTL monitor does not run. After a "
-            "write, a member of a larger set can rejoin only by a resynchronization, or by a "
-            "forced reconfiguration",
+            "change of documents, collections, users, or unique or TTL indexes, a member of a "
+            "larger set can rejoin only by a resynchronization, or by a forced reconfiguration",
         )
         self._reaper.expires_sessions = False
         local, config = LocalCollections(self.storage), self.engine.state.memberships[-1][1]

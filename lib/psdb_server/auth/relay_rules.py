@@ -26,7 +26,7 @@ RELAYED: Final = {
     "fsyncUnlock": Relayed(),
     "getLog": Relayed(observes=True),
     "hello": Relayed(observes=True),
-    "psdbHealth": Relayed(observes=True),
+    "psdbHealth": Relayed(("indexes",), observes=True),
     "replSetFreeze": Relayed(),
     "replSetGetConfig": Relayed(),
     "replSetGetStatus": Relayed(observes=True),

@@ -141,6 +141,7 @@ COMMANDS: Final = (
         direct=Direct.ALLOWED,
         target="string",
         write_concern=False,
+        changes_setting=True,
     ),
     ddl(
         "deleteIndexes",
@@ -193,6 +194,7 @@ COMMANDS: Final = (
         direct=Direct.ALLOWED,
         target="string",
         write_concern=False,
+        changes_setting=True,
     ),
     ddl(
         "reIndex",
@@ -230,5 +232,6 @@ COMMANDS: Final = (
         direct=Direct.ALLOWED,
         target="string",
         write_concern=False,
+        changes_setting=True,
     ),
 )

@@ -85,7 +85,7 @@ COMMANDS: Final = (
     control(
         "psdbHealth",
         "Report problems, with their remedies.",
-        (Field("check", "safe bool"),),
+        (Field("check", "safe bool"), Field("indexes", "safe bool")),
         rule=on_cluster("serverStatus"),
         admin_only=True,
         urgent=True,

@@ -167,6 +167,8 @@ class Declaration(_Named, frozen=True, kw_only=True):
     # Replication
     writes: bool = False
     """Requires the primary, and replies only when the log that it saw or wrote is committed."""
+    changes_setting: bool = False
+    """Stores a setting of the replica set, which a member refuses while it runs as a standalone."""
     has_output: Callable[[Document], bool] | None = None
     """Finds whether a read stores its result. It receives the body before validation."""
     passes_lock: bool = False

@@ -71,6 +71,7 @@ COMMANDS: Final = (
         admin_only=True,
         writes=True,
         write_concern=True,
+        changes_setting=True,
     ),
     control(
         "replSetAbortPrimaryCatchUp",

@@ -89,6 +89,7 @@ COMMANDS: Final = (
         is_change=lambda body: body["profile"] not in (-1, 0),
         first_error=FirstError.OPTIONS,
         target="int",
+        changes_setting=True,
     ),
     control(
         "removeQuerySettings",
@@ -99,6 +100,7 @@ COMMANDS: Final = (
         admin_only=True,
         writes=True,
         write_concern=True,
+        changes_setting=True,
     ),
     control(
         "setClusterParameter",
@@ -109,6 +111,7 @@ COMMANDS: Final = (
         target="object",
         strict=False,
         writes=True,
+        changes_setting=True,
     ),
     control(
         "setDefaultRWConcern",
@@ -120,6 +123,7 @@ COMMANDS: Final = (
         admin_only=True,
         writes=True,
         write_concern=True,
+        changes_setting=True,
     ),
     control(
         "setFeatureCompatibilityVersion",
@@ -130,6 +134,7 @@ COMMANDS: Final = (
         target="text",
         writes=True,
         write_concern=True,
+        changes_setting=True,
     ),
     control(
         "setParameter",
@@ -149,6 +154,7 @@ COMMANDS: Final = (
         admin_only=True,
         writes=True,
         write_concern=True,
+        changes_setting=True,
     ),
     control(
         "setUserWriteBlockMode",
@@ -159,5 +165,6 @@ COMMANDS: Final = (
         direct=Direct.REFUSED,
         writes=True,
         write_concern=True,
+        changes_setting=True,
     ),
 )

@@ -42,6 +42,7 @@ class Kind(StrEnum):
     CONNECTION_LIMIT = "connectionLimit"
     CRITICAL_SECTION = "criticalSection"
     DAMAGE_WITHOUT_SOURCE = "damageWithoutSource"
+    DIFFERING_INDEXES = "differingIndexes"
     DIFFERING_SETTINGS = "differingSettings"
     EXPIRING_CERTIFICATE = "expiringCertificate"
     FAILED_DISK = "failedDisk"

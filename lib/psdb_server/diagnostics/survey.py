@@ -30,6 +30,14 @@ class Row(msgspec.Struct, frozen=True, rename="camel"):
     votes: int = 1
 
 
+class IndexState(msgspec.Struct, frozen=True):
+    """The digest of a member's indexes, and the range of log indexes for which it holds."""
+
+    digest: str
+    since: int
+    until: int
+
+
 class Report(msgspec.Struct, frozen=True, rename="camel"):
     """A member's place in the history of its set. `ReplicaSetState` defines most of the fields.
 
@@ -37,6 +45,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
         listens_at: Its address according to its command line.
         fork: The lineage, term and index from which its incarnation was forced.
         invited_by: A member whose configuration lists this server, which has none itself.
+        indexes: None unless it has the set's data, and is later than version 0.8.0.
     """
 
     set_name: str
@@ -53,6 +62,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     is_delayed: bool
     invited_by: str
     members: list[Row]
+    indexes: IndexState | None = None
 
 
 class Answer(msgspec.Struct):
@@ -65,6 +75,7 @@ class Answer(msgspec.Struct):
         report: None unless it is a member of a replica set, and later than version 0.5.0.
         wall_ms: The time on its clock, if known.
         settings: Its copy of the cluster's settings, by name. Only another server receives it.
+        indexes: A digest of each index, by a name for people, if the members' indexes differ.
     """
 
     address: str
@@ -77,6 +88,7 @@ class Answer(msgspec.Struct):
     wall_ms: int | None = None
     cluster_id: str = ""
     settings: Document = {}
+    indexes: dict[str, str] | None = None
 
     @classmethod
     def of(cls, address: str, hello: Document, health: Document) -> Answer:

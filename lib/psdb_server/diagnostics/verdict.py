@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from psdb_server.diagnostics import reconfiguration_advice
+from psdb_server.diagnostics import index_differences, reconfiguration_advice
 from psdb_server.diagnostics.findings import ERROR, SILENT, Finding, Kind
 from psdb_server.diagnostics.survey import Answer
 
@@ -53,6 +53,7 @@ def reach(
     if conflict is not None:
         return Verdict(False, [conflict, *(one.without_command() for one in found)], members)
     found = reconfiguration_advice.complete(found, members, answers, is_shard=is_shard)
+    found += index_differences.findings(members)
     # A server's name for itself may not resolve here, or may be an address that it has left.
     reached = {one.host: one.address for one in members} | {m.address: m.address for m in members}
     found = [replace(f, run_on=reached.get(f.run_on, f.run_on)) if f.command else f for f in found]

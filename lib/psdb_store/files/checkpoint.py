@@ -49,7 +49,7 @@ from psdb_store.files.durable import replace_file
 from psdb_store.files.file_writer import PIECE_BYTES, FileWriter, file_fields
 from psdb_store.files.free_space import check_room, has_room
 from psdb_store.files.line_reader import entries_of
-from psdb_store.files.manifest import NAME, document_fragment, manifest_line
+from psdb_store.files.manifest import NAME, document_fragment, line_of, manifest_line, read_manifest
 from psdb_store.files.obsolete import ObsoleteFiles
 from psdb_store.log.log_reader import LogReader
 from psdb_store.log.raft_log import RaftLog
@@ -131,6 +131,7 @@ class Checkpointer:
         self._log_reader = log_reader
         self._committed = committed
         self.position = recovered.saved
+        self._saved_indexes = recovered.saved_indexes
         self.count = 0
         self.is_held = False
         self._next_file = recovered.next_file
@@ -167,6 +168,32 @@ class Checkpointer:
             pager.measure(catalog.all())
             COLUMN_BUDGET.measure()
 
+    async def compact_saved(self, c: Collection) -> None:
+        """Compact a collection's file, and keep the manifest at its position in the log.
+
+        The pages in memory are newer than that position, so the next startup rebuilds them.
+        """
+        disk, dbpath = self._disk, self._dbpath
+        async with self._lock, self._blocks.lock:
+            if self.is_held or (data := c.data) is None or c.dropped:
+                return
+            manifest = await disk.submit(THREAD, lambda: read_manifest(disk, dbpath))
+            (row,) = [
+                row
+                for row in manifest["collections"]
+                if any(file["path"] == data.path for file in row["files"])
+            ]
+            directory, uuid = posixpath.dirname(data.path), bytes.fromhex(row["uuid"])
+            claim = Claim([data.path], {directory: self._next_file})
+            await disk.submit(THREAD, lambda: self.claims.add(self, claim))
+            await self._compact(_CapturedCollection(c, row["ns"], uuid, directory, {}, 0, {}, None))
+            row["files"], manifest["nextFile"] = [file_fields(data)], self._next_file
+            line = line_of(manifest)
+            await disk.submit(THREAD, lambda: replace_file(disk, f"{dbpath}/{NAME}", line))
+            self.obsolete.waiting += self._deferred
+            self._deferred = []
+            await self._remove_files()
+
     async def hold(self) -> None:
         """Set `is_held`, and wait for a running checkpoint and for a write of blocks."""
         self.is_held = True
@@ -185,6 +212,8 @@ class Checkpointer:
         await self._catalog_committed()
         rewrites = any(c.rewrite for c in catalog.all())
         is_saved = not paged and not rewrites and pager.has_saved(catalog.all())
+        indexes = catalog.index_digest  # they can change without a log entry
+        is_saved = is_saved and indexes == self._saved_indexes
         if self._state.applier.applied == self.position and is_saved:
             await self._record_position()
             if self.obsolete.waiting:
@@ -198,7 +227,7 @@ class Checkpointer:
             self._schedule.note_failure()
             raise
         self._schedule.saving_bytes = 0
-        self.position = capture.position
+        self.position, self._saved_indexes = capture.position, indexes
         self.count += 1
         await self._record_position()
         for captured in capture.collections:
@@ -456,13 +485,15 @@ class Checkpointer:
 
     async def _remove_obsolete(self, uuids: set[bytes]) -> None:
         """Remove what neither a pin nor the manifest, whose collections are `uuids`, needs."""
-        catalog, obsolete = self._state.catalog, self.obsolete
-        await obsolete.remove()
-        remaining = obsolete.waiting + self._deferred + catalog.discarded
-        await self._disk.submit(THREAD, lambda: self.claims.release(self, keeping=remaining))
-        await self._blocks.remove_unused(obsolete.pinned)
-        await self._pager.remove_unused(catalog.all(), uuids, obsolete.pinned)
+        await self._remove_files()
+        await self._blocks.remove_unused(self.obsolete.pinned)
+        await self._pager.remove_unused(self._state.catalog.all(), uuids, self.obsolete.pinned)
         await self._log_reader.trim(self.position.index)
+
+    async def _remove_files(self) -> None:
+        await self.obsolete.remove()
+        remaining = self.obsolete.waiting + self._deferred + self._state.catalog.discarded
+        await self._disk.submit(THREAD, lambda: self.claims.release(self, keeping=remaining))
 
 
 def _abandoned() -> MongoError:

@@ -131,7 +131,7 @@ class Applier:
         for position, line in enumerate(self._lines, self.applied.index + 1):
             if position > index or self.skips_effects:
                 return None
-            if _new_indexes(_parse(line)) if is_catalog(line) else self._is_large(line):
+            if _index_changes(_parse(line)) if is_catalog(line) else self._is_large(line):
                 return position
         return None
 
@@ -194,9 +194,12 @@ class Applier:
     async def _build_indexes(self, slice_documents: int) -> None:
         body = _parse(self._lines[0])
         built: dict[bytes, Index] = {}
-        for effect in _new_indexes(body):
-            c = self._catalog.by_uuid[bytes.fromhex(effect["ui"])]
-            index = make_index(c, from_json(effect["o"])["spec"], body["wall"])
+        for effect in _index_changes(body):
+            uuid, change = bytes.fromhex(effect["ui"]), from_json(effect["o"])
+            if not self._catalog.adds_index(uuid, change):
+                continue
+            c = self._catalog.by_uuid[uuid]
+            index = make_index(c, change["spec"], body["wall"])
             if isinstance(index, IdIndex):
                 continue
             await refill_in_slices(c, index, slice_documents)
@@ -277,8 +280,9 @@ class Applier:
         for effect in changes:
             uuid = bytes.fromhex(effect["ui"])
             change = from_json(effect["o"])
+            adds_index = self._catalog.adds_index(uuid, change)
             self._catalog.apply(effect["ns"], uuid, change, wall_ms)
-            if "createIndexes" in change:
+            if adds_index:
                 c = self._catalog.by_uuid[uuid]
                 index = c.indexes[change["spec"]["name"]]
                 at, built = self._built
@@ -290,6 +294,7 @@ class Applier:
         self._built = 0, {}
 
 
-def _new_indexes(body: dict[str, Any]) -> list[dict[str, Any]]:
+def _index_changes(body: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the effects of an entry that may need an index to be built."""
     changes = [effect for effect in body["effects"] if effect["op"] == "c"]
-    return [effect for effect in changes if "createIndexes" in effect["o"]]
+    return [one for one in changes if "spec" in one["o"] and "dropIndexes" not in one["o"]]

@@ -19,6 +19,7 @@ Optional fields record the member's standing in its replica set:
 | `oplogBytes` | the size that `replSetResizeOplog` has set |
 | `delaySecs` | the `secondaryDelaySecs` of a member that has finished its initial sync |
 | `defaultHosts` | its addresses that were derived from the machine's name, and so follow it |
+| `ownIndexes` | the index changes that it made as a standalone; see `psdb_store.own_indexes` |
 """
 
 from __future__ import annotations
@@ -43,7 +44,10 @@ WITNESS: Final = "witness"
 OPLOG_BYTES: Final = "oplogBytes"
 DELAY: Final = "delaySecs"
 DEFAULT_HOSTS: Final = "defaultHosts"
-_MARKS: Final = (INCARNATION, SUPERSEDED_BY, LEFT_AT, WITNESS, OPLOG_BYTES, DELAY, DEFAULT_HOSTS)
+OWN_INDEXES: Final = "ownIndexes"
+_MARKS: Final = (
+    INCARNATION, SUPERSEDED_BY, LEFT_AT, WITNESS, OPLOG_BYTES, DELAY, DEFAULT_HOSTS, OWN_INDEXES,
+)  # fmt: skip
 _FIELDS: Final = ("id", "term", "vote", LOG_END, LOCAL_LOG_END, *_MARKS)
 
 
@@ -108,6 +112,11 @@ class HardState:
     async def mark(self, field: str, value: int | list[str]) -> None:
         """Durably store one of the `marks`. It is visible only afterward."""
         await self._disk.submit(THREAD, partial(self._store, {field: value}))
+        self.marks[field] = value
+
+    def mark_now(self, field: str, value: object) -> None:
+        """Like `mark`, but blocks. The journal thread must be idle."""
+        self._store({field: value})
         self.marks[field] = value
 
     async def clear_marks(self) -> None:

@@ -17,6 +17,7 @@ from psdb_store.files.document_json import read_all_plain, read_document
 from psdb_store.indexes.kinds import make_index
 from psdb_store.records.catalog import Catalog, attach_index, make_collection
 from psdb_store.records.change_set import ChangeSet
+from psdb_store.records.changes import UnfitIndexError
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, pieces_of
 from psdb_store.records.rows import Rows, deletes, inserts
@@ -33,9 +34,17 @@ def changes_of(
 ) -> ChangeSet:
     """Compute the changes that an entry's effects make to records.
 
-    With `check`, the set is large. The function is called after each pause, and may raise.
+    With `check`, the set is large. The function is called after each pause, and may raise. An
+    index that cannot hold one of the documents is discarded, because the entry must take effect.
     """
-    return ChangeSet(is_large=check is not None).compute(_rows(catalog, effects, check))
+    while True:
+        try:
+            return ChangeSet(is_large=check is not None).compute(_rows(catalog, effects, check))
+        except UnfitIndexError as error:
+            c, index = error.collection, error.index
+            if catalog.by_uuid.get(bytes(c.uuid)) is not c or index not in c.indexes.values():
+                raise
+            catalog.discard_index(c, index, error)
 
 
 @pausable

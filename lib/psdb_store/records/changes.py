@@ -19,6 +19,7 @@ from itertools import chain, groupby, repeat
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.encoding.extjson import older_line
+from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pace, paced, pausable
 from psdb_base.sharding.shard_keys import KeyPattern
@@ -37,6 +38,14 @@ if TYPE_CHECKING:
     from psdb_store.log.log_writer import LogWriter
 
 STEPS_PER_ROW: Final = 10
+
+
+class UnfitIndexError(MongoError):
+    """An index cannot hold a document of a write that has already been accepted."""
+
+    def __init__(self, c: Collection, index: Index, cause: MongoError) -> None:
+        super().__init__(cause.code, cause.message)
+        self.collection, self.index = c, index
 
 
 class Changes:
@@ -150,7 +159,12 @@ class Changes:
                     continue
             if (change := self._entries.get(index)) is None:
                 change = self._entries[index] = IndexChange(index)
-            change.note_versions(rids, old_docs, docs, by is not None and by != "migration")
+            try:
+                change.note_versions(rids, old_docs, docs, by is not None and by != "migration")
+            except MongoError as error:
+                if by is not None or is_interruption(error):
+                    raise
+                raise UnfitIndexError(c, index, error) from error
             if by is not None and docs and index.rejects_duplicates and index.ready:
                 if (key := change.duplicate(watches=self._is_large)) is not None:
                     if c.intents is not None:

@@ -160,7 +160,7 @@ class ProfileWriter:
         self._write(db, entry)
 
     def _write(self, db: str, entry: Document) -> None:
-        if not self._admission.may_start():
+        if not self._admission.may_start() or self._storage.engine.keeps_membership:
             return
         collection = self._storage.engine.collection(db, PROFILE)
         if collection is None:

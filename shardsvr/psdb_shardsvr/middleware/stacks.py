@@ -13,6 +13,7 @@ from psdb_server.sessions.transactions import ENDING
 from psdb_shardsvr.middleware.admissions import Admissions
 from psdb_shardsvr.middleware.direct_access import DirectAccess
 from psdb_shardsvr.middleware.local_database import LocalDatabase, uses_engine
+from psdb_shardsvr.middleware.membership import Membership, may_log
 from psdb_shardsvr.middleware.no_op import (
     DeclaredAdmission,
     DeclaredMiddleware,
@@ -125,6 +126,13 @@ def _direct_steps(direct: DirectAccess | None) -> tuple[Middleware, ...]:
     return (step,)
 
 
+def _membership_steps(membership: Membership | None) -> tuple[Middleware, ...]:
+    if membership is None:
+        return ()
+    no_op = NoOp(per_epoch=membership.has_none)
+    return (DeclaredMiddleware("membership", membership.guarded, may_log, no_op=no_op),)
+
+
 def _holding_step(acquisitions: Acquisitions) -> Middleware:
     return DeclaredMiddleware(
         "holding",
@@ -141,6 +149,7 @@ def command_stack(
     writes: WriteLayers,
     local: LocalDatabase,
     direct: DirectAccess | None,
+    membership: Membership | None,
 ) -> DeclaredStack:
     """Return the stack of commands outside transactions."""
     unset = NoOp(per_epoch=admissions.has_no_settings)
@@ -185,6 +194,7 @@ def command_stack(
                 no_op=NoOp(because="a template's level is local or majority"),
             ),
             _local_step(local, writes),
+            *_membership_steps(membership),
             DeclaredMiddleware("settle", writes.settled, _writes, no_op=unset),
             DeclaredMiddleware(
                 "fsync lock",

@@ -23,7 +23,7 @@ from psdb_server.diagnostics.findings import (
     of_connection,
     outside_set,
 )
-from psdb_server.diagnostics.survey import Report, Row
+from psdb_server.diagnostics.survey import IndexState, Report, Row
 from psdb_shardsvr.core.storage_findings import of_storage
 from psdb_shardsvr.replication import (
     default_name,
@@ -74,7 +74,16 @@ def report(replica_set: ReplicaSetState) -> Report:
             Row(row.host, row.member_id, row.priority, row.delay_seconds > 0, row.votes)
             for row in (config.members if config else ())
         ],
+        indexes=_index_state(replica_set),
     )
+
+
+def _index_state(replica_set: ReplicaSetState) -> IndexState | None:
+    engine = replica_set.storage.engine
+    if replica_set.own is None or replica_set.is_detached or engine.is_witness:
+        return None
+    since = max(engine.state.catalog_index, engine.state.opened_at)
+    return IndexState(f"{engine.catalog.index_digest:x}", since, engine.commit_index)
 
 
 def with_login(replica_set: ReplicaSetState, finding: Finding) -> Finding:

@@ -76,7 +76,8 @@ class Snapshots:
         Replaying a short log is cheap, and gives the member the history for change streams. A
         delayed member must not have the latest state, and the log is all that an arbiter stores.
         If the set has a delayed member, all others need the log too: as primary, a member without
-        it could bring the delayed one up to date only by a snapshot.
+        it could bring the delayed one up to date only by a snapshot. The log lacks the indexes of
+        a rolling build.
         """
         driver, config = self._set.driver, self._set.config
         row = None if config is None else config.by_member_id(member_id)
@@ -85,13 +86,16 @@ class Snapshots:
         engine = driver.engine
         peer = next((one for one in driver.core.config.members if one.id == member_id), None)
         has_config = engine.state.membership_at(engine.checkpointer.position.index) is not None
+        is_long = (
+            engine.journal.size_bytes - engine.schedule.log_bytes > engine.options.replay_bytes
+        )
         return (
             peer is not None
             and not any(one.is_delayed for one in driver.core.config.members)
             and not engine.damage.errors
             # Otherwise a new checkpoint may be needed, and wait for this member's acknowledgment.
             and (has_config or not peer.voter)
-            and engine.journal.size_bytes - engine.schedule.log_bytes > engine.options.replay_bytes
+            and (is_long or engine.has_own_indexes)
         )
 
     def send(self, member_id: str) -> None:

@@ -11,13 +11,14 @@ from psdb_server.dispatch.replies import document_elements
 
 def with_failure(reply: Reply, failure: Document | None) -> Reply:
     """Return the reply with `failure`, if any, as its `writeConcernError`."""
-    if failure is None:
-        return reply
+    return reply if failure is None else with_fields(reply, {"writeConcernError": failure})
+
+
+def with_fields(reply: Reply, fields: Document) -> Reply:
     if isinstance(reply, RawReply):
-        return RawReply(reply.elements + document_elements({"writeConcernError": failure}))
+        return RawReply(reply.elements + document_elements(fields))
     assert isinstance(reply, dict)
-    reply["writeConcernError"] = failure
-    return reply
+    return reply | fields
 
 
 def answer(request: Request, reply: Reply, concern: Document) -> Reply:

@@ -40,9 +40,9 @@ async def as_standalone(node):
 
 
 async def build_index_alone(node):
-    """Take one member through a rolling index build, after which it cannot rejoin its set."""
+    """Build a unique index on one member as a standalone, after which it cannot rejoin its set."""
     async with as_standalone(node):
-        index = {"key": {"alone": 1}, "name": "alone"}
+        index = {"key": {"alone": 1}, "name": "alone", "unique": True}
         await admin(node, {"createIndexes": "alone", "indexes": [index]}, "admin")
 
 

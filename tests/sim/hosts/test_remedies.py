@@ -145,7 +145,7 @@ async def test_a_wrong_clock(incident, _one, two, _three):
 
 
 @remedy("outsideSet", "standaloneWrites")
-async def test_a_rolling_index_build(incident, _one, two, three):
+async def test_a_rolling_build_of_a_unique_index(incident, _one, two, three):
     async with as_standalone(three):
         await incident.finding("outsideSet", writable=True)
         stop(two)
@@ -156,6 +156,17 @@ async def test_a_rolling_index_build(incident, _one, two, three):
     await incident.write()
     await incident.expect_no_command()
     await empty(three)
+
+
+@remedy("differingIndexes", shape=SHARDED)
+async def test_an_unfinished_rolling_index_build(incident, *_):
+    build = {"createIndexes": "docs", "indexes": [{"key": {"v": 1}, "name": "v_1"}]}
+    node = next(one for one in incident.group.nodes if one is not incident.group.primary)
+    async with as_standalone(node):
+        await admin(node, build, DB)
+    found = await incident.finding("differingIndexes", writable=True)
+    assert found["cause"].endswith(f"it also has v_1 on {DB}.docs")
+    await admin(incident.entry, build, DB)
 
 
 @remedy("standaloneWrites", shape=[{}, {}])

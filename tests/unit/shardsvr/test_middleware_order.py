@@ -59,4 +59,6 @@ def test_steps_of_a_command(name: str, options: dict, tmp_path: Path) -> None:
     role = "primary" if options else "standalone"
     if "settle" in rest:
         rest.insert(rest.index("settle"), "local database")
+        if not options:
+            rest.insert(rest.index("settle"), "membership")
     assert member.stack.describe(MEMBER_COMMANDS[name]) == [first, role, *rest]

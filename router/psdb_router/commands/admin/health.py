@@ -19,7 +19,7 @@ from psdb_base.identifiers.addresses import split_address
 from psdb_router.catalog import reachability
 from psdb_router.server import Router
 from psdb_server.commands import relay
-from psdb_server.diagnostics import findings, survey, verdict
+from psdb_server.diagnostics import findings, index_differences, survey, verdict
 from psdb_server.diagnostics.findings import CHECK_SECONDS, ERROR, Finding, Kind
 from psdb_server.diagnostics.survey import HELLO_SECONDS, Answer
 from psdb_server.dispatch.command import Reply, Request, bind
@@ -88,6 +88,8 @@ async def _of_set(
             for one in findings.parse(reply)
         ]
     answers = await _survey(router, channel, check=check)
+    run = partial(_run, router, channel, seconds=HELLO_SECONDS)
+    await index_differences.add_lists(answers, run, MongoError)
     is_writable, found, members = verdict.reach(answers, is_shard=True)
     clocks |= {one.address: one.wall_ms for one in members if one.wall_ms}
     settings[channel] = next((one.settings for one in members if one.is_primary), {})

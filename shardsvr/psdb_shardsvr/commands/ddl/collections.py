@@ -224,8 +224,8 @@ async def drop_database(request: Request[Member]) -> Reply:
             Code.ILLEGAL_OPERATION,
             "Cannot drop 'config' database if mongod started with --configsvr",
         )
-    is_shards_local = request.db == "local" and request.node.identity.is_shard
-    if request.db in ("admin", "config") or is_shards_local:
+    is_members_local = request.db == "local" and request.node.replica_set is not None
+    if request.db in ("admin", "config") or (is_members_local and request.node.identity.is_shard):
         raise MongoError(
             Code.ILLEGAL_OPERATION, f"Dropping the '{request.db}' database is prohibited."
         )

@@ -25,9 +25,11 @@ from psdb_shardsvr.commands.ddl.replaced import repeated_if_replaced
 from psdb_shardsvr.commands.targets import existing_collection, find_collection, name_of
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.middleware import membership
 from psdb_shardsvr.reads.buckets import index_of_buckets
 from psdb_store.indexes import specifications, text_geo_specifications
 from psdb_store.indexes.kinds import compile_partial
+from psdb_store.own_indexes import is_constraint
 from psdb_store.records.catalog import ID_INDEX_SPEC
 from psdb_store.records.collection import Collection, Index
 
@@ -65,6 +67,9 @@ async def create_indexes(request: Request[Member]) -> Reply:
     checked = _check_before_creation(request, found)
     if request.op.snapshot is not None:
         return in_transactions.create_indexes(request, specs)
+    if found is None and member.engine.keeps_membership and not any(map(is_constraint, checked)):
+        remedy = "Check the name, or create the collection on the set's primary"
+        raise membership.refusal(f"Creating the collection {request.db}.{name}", remedy)
     uuid = request.args.get("collectionUUID")
     if (
         found is None

@@ -17,6 +17,7 @@ from psdb_shardsvr.catalog.settings import WRITE_BLOCK, default_concern
 from psdb_shardsvr.commands.settings.cluster_parameters import parameters_in_effect
 from psdb_shardsvr.commands.settings.cluster_settings import concerns_in_effect
 from psdb_shardsvr.member import Member
+from psdb_store.records.catalog import index_hashes
 
 _LOOK_SECONDS: Final = 0.25
 
@@ -42,6 +43,7 @@ async def health(request: Request[Member]) -> Reply:
         "member": msgspec.to_builtins(report),
         "hasUnenforcedUsers": await _has_unenforced_users(member),
         "settings": _settings(member) if request.is_from_server else {},
+        **({"indexes": await _indexes(request)} if request.args.get("indexes") else {}),
     }
 
 
@@ -56,6 +58,15 @@ def _settings(member: Member) -> Document:
             "userWriteBlockMode": bool(member.settings.get(WRITE_BLOCK)),
         }
     return {}
+
+
+async def _indexes(request: Request[Member]) -> list[list[str]]:
+    """Return the name and the digest of each secondary index."""
+    rows: list[list[str]] = []
+    for c in request.node.engine.catalog.all():
+        rows += ([f"{name} on {c.ns}", f"{hash_:x}"] for name, hash_ in index_hashes(c).items())
+        await request.op.yield_point()
+    return rows
 
 
 async def _has_unenforced_users(member: Member) -> bool:
