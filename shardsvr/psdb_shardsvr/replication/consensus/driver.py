@@ -125,6 +125,10 @@ class Driver:
         self.engine.writer.on_failed = self._on_failed
         self.engine.raft_log.terms_to = self._manifest_terms
 
+    def _report_applied(self) -> None:
+        """A new leader's entries can record a later commit index than its Raft core has learned."""
+        self.core.applied_to(min(self.engine.commit_index, self.core.commit))
+
     def _manifest_terms(self, index: int) -> list[tuple[int, int]]:
         """Return the runs of terms in the log up to an index, for the manifest."""
         log = self.core.log
@@ -174,7 +178,7 @@ class Driver:
         self.engine.journal.is_sole_copy = self.is_serving and self.core.is_sole_voter
         if not self.storage.is_busy:
             # Reported once per tick rather than per entry, as no peer is waiting for it.
-            self.core.applied_to(self.engine.commit_index)
+            self._report_applied()
         first = self.engine.journal.first_index
         if first - 1 > self.core.log.before.index and not self.storage.is_busy:
             self.core.compacted(min(first - 1, self.core.applied))
@@ -293,7 +297,7 @@ class Driver:
             return
         self._report_appended()
         if self.core.wanted > self.core.applied and not self.storage.is_busy:
-            self.core.applied_to(self.engine.commit_index)
+            self._report_applied()
         while True:
             ready = self.core.ready()
             if not ready:
