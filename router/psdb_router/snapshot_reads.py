@@ -11,16 +11,22 @@ from psdb_base.errors import MongoError
 from psdb_query.stages.table import row_of
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.error_labels import SNAPSHOT_CODES
+from psdb_server.dispatch.operations import Operation
 from psdb_world.hybrid_clock import HybridClock
 
 ATTEMPTS_MAX: Final = 20
 
 
 class SnapshotTime:
-    """The cluster time at which a read and its cursor see the data."""
+    """The cluster time at which a read and its cursor see the data.
 
-    def __init__(self, time: Timestamp) -> None:
+    Attributes:
+        is_given: The client has chosen it.
+    """
+
+    def __init__(self, time: Timestamp, *, is_given: bool) -> None:
         self.time = time
+        self.is_given = is_given
 
     def pin(self) -> None:
         """Do nothing: the shards hold the snapshot."""
@@ -52,6 +58,17 @@ def fixed_time(request: Request) -> Timestamp | None:
     return time
 
 
+def subquery_time(op: Operation) -> Timestamp | None:
+    """Return the time of a snapshot read, unless the whole read can start again at a later one.
+
+    Such a retry needs no config server, and works on shards of every release.
+    """
+    if op.snapshot is None or not (op.snapshot.is_given or op.name == "getMore" or op.has_effect):
+        return None
+    time: Timestamp = op.snapshot.time
+    return time
+
+
 def pin_snapshot_time(request: Request, clock: HybridClock) -> Document:
     """Return a command's body, with the latest cluster time added to a snapshot read concern."""
     concern, body = request.generic.read_concern, request.body
@@ -63,5 +80,5 @@ def pin_snapshot_time(request: Request, clock: HybridClock) -> Document:
         rest = dict(concern)
         time = max(clock.now, rest.pop("afterClusterTime", clock.now))
         body = {**body, "readConcern": {**rest, "atClusterTime": time}}
-    request.op.snapshot = SnapshotTime(time)
+    request.op.snapshot = SnapshotTime(time, is_given="atClusterTime" in concern)
     return body

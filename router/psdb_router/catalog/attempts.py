@@ -34,6 +34,11 @@ def past_placement(ns: str) -> Any:
     return attempt and attempt.past.get(ns)
 
 
+def has_past_placement() -> bool:
+    attempt = ATTEMPT.get()
+    return attempt is not None and bool(attempt.past)
+
+
 def note_use(db: str, name: str, placement: Any) -> None:
     if (attempt := ATTEMPT.get()) is not None:
         attempt.used.setdefault((db, name), placement)

@@ -23,6 +23,8 @@ from psdb_server.dispatch.error_labels import SNAPSHOT_CODES
 
 T = TypeVar("T")
 ATTEMPTS_MAX: Final = 20
+_NO_FORMER_OWNER: Final = (Code.SHARD_NOT_FOUND, 40415)
+"""A chunk's former owner has been removed, or runs a release that does not know `$pastRanges`."""
 
 
 async def retry_on_stale(
@@ -33,11 +35,12 @@ async def retry_on_stale(
     Each call of `work` must look up the placement of `ns` itself, and then either start over or
     continue with the remainder: a shard does not execute a request that it rejects as stale.
     If `work` only reads, at the fixed time `at`, and a shard refuses that, the next attempt gets
-    the placement of that time.
+    the placement of that time. The refusal stands if the former owners cannot be asked.
 
     Raises any other error at once, and the stale-routing error after `ATTEMPTS_MAX` attempts.
     """
     attempt, past = 0, dict[str, ChunkMap]()
+    refusal: MongoError | None = None
     while True:
         try:
             return await _confirmed(routing, work, past)
@@ -46,13 +49,15 @@ async def retry_on_stale(
             if attempt == ATTEMPTS_MAX:
                 raise
             if routing.invalidate_for(error, ns):
-                past = {}
+                past, refusal = {}, None
+            elif refusal is not None and error.code in _NO_FORMER_OWNER:
+                raise refusal from error
             elif at is None or past or error.code not in SNAPSHOT_CODES:
                 raise
             elif (placement := await placement_at(routing, ns, at)) is None:
                 raise
             else:
-                past = {ns: placement}
+                past, refusal = {ns: placement}, error
             without_traceback(error)
         await asyncio.sleep(0.001 * (attempt - 1) ** 2)
 

@@ -19,7 +19,7 @@ from msgspec.structs import asdict, replace
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_router import snapshot_reads
-from psdb_router.catalog.attempts import note_confirmed
+from psdb_router.catalog.attempts import has_past_placement, note_confirmed
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import REROUTE_CODES, Target
 from psdb_router.catalog.stale_retry import retry_on_stale
@@ -192,6 +192,7 @@ async def _route(request: Request[Router], route: Route, name: str) -> Any:
             error.code in REROUTE_CODES
             or snapshot_reads.may_retry(request, error)
             or (error.code in SNAPSHOT_CODES and snapshot_reads.fixed_time(request))
+            or has_past_placement()
         )
         if is_retried or (route.batch_write and fails_statements(request, error)):
             raise error

@@ -53,9 +53,9 @@ from psdb_router.pipelines.shard_batches import (
     statistics_of,
 )
 from psdb_router.pipelines.shard_joins import ShardJoin
-from psdb_router.reads.batches import snapshot_time
 from psdb_router.reads.collection_options import options_of
 from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
+from psdb_router.snapshot_reads import subquery_time
 from psdb_router.writes.sharded_writes import ShardedWriter
 from psdb_server.arguments.namespaces import BUCKETS, series_name
 from psdb_server.auth.grants import Access
@@ -462,8 +462,7 @@ def _retried(
     ports: RouterPorts, db: str, name: str, attempt: Callable[[], Awaitable[T]]
 ) -> Awaitable[T]:
     """Repeat the opening of a subquery until its routing is right."""
-    at = snapshot_time(ports.op)
-    return retry_on_stale(ports.routing, f"{db}.{name}", attempt, at)
+    return retry_on_stale(ports.routing, f"{db}.{name}", attempt, subquery_time(ports.op))
 
 
 async def _targets(

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 
 import pytest
 
+from psdb_base.errors import MongoError
 from sim.operations.scripted import DB, NS, A, B, scripted
-from sim.protocol.steps import client_of, drained, numbered, on_two_shards
+from sim.protocol.steps import client_of, drained, held, numbered, on_two_shards
 
 
 @scripted
@@ -127,3 +129,37 @@ async def test_a_snapshot_is_refused_if_the_former_owners_are_unknown(cluster, c
     else:
         await cluster.admin(reshardCollection=NS, key={"_id": 1}, numInitialChunks=1)
     assert (await cluster.reply(DB, find="c", readConcern=concern))["code"] == 246
+
+
+@scripted
+async def test_a_join_starts_again_at_a_later_time_without_the_config_servers(cluster):
+    await on_two_shards(cluster, numbered([101]))
+    await cluster.data(insert="local", documents=numbered([101]))
+    join = {"$lookup": {"from": "c", "localField": "k", "foreignField": "k", "as": "same"}}
+    command = {"aggregate": "local", "pipeline": [join], "cursor": {}}
+    await cluster.data(**command)  # the router caches both placements
+    await cluster.primary().stop()
+    read = cluster.data(**command, readConcern={"level": "snapshot"})
+    async with held(cluster, cluster.primary(A), "aggregate", read) as reading:
+        await asyncio.sleep(1)
+        update = {"update": "c", "updates": [{"q": {"k": 101}, "u": {"$set": {"n": 1}}}]}
+        await client_of(cluster).command(DB, update)  # `B` has no history yet
+        await asyncio.sleep(1)
+    (joined,) = reading.result()["cursor"]["firstBatch"]
+    assert joined["same"] == numbered([101], n=1)
+
+
+@scripted
+async def test_the_refusal_stands_if_the_former_owner_has_an_earlier_release(cluster):
+    def refuse_past_ranges(request):
+        if "$pastRanges" in request.body:
+            raise MongoError(40415, "BSON field 'find.$pastRanges' is an unknown field.")
+
+    await on_two_shards(cluster, numbered([1, 101]))
+    concern, _documents = await snapshot_of(cluster)
+    await cluster.move(1, B)
+    chains = cluster.primary(A).member.chains
+    chains["find"] = chains["find"]._replace(checks=(refuse_past_ranges, *chains["find"].checks))
+    for query in ({}, {"k": 1}):
+        reply = await cluster.reply(DB, find="c", filter=query, readConcern=concern)
+        assert reply["code"] == 246
