@@ -7,8 +7,10 @@ would put new code among the old. Importing everything at the start would be too
    temporary file. Servers that are forked later share that file.
 2. A later import uses the installed file and its cached bytecode if the file is unchanged, and
    otherwise compiles the copy.
-3. Libraries are not copied, because they are large and partly compiled. The import of one whose
-   version has changed raises ImportError, which a server reports as the need for a restart.
+3. Libraries are not copied, because they are large and partly compiled. One that is first used
+   after its replacement is loaded in the new version: a refusal would stop a secondary that needs
+   it for a write, or a member that restarts. The import of more of a library whose former version
+   is loaded raises ImportError, which a server reports as the need for a restart.
 
 Without `fork` or temporary space there is no copy, and PSDB's changed files raise it too.
 """
@@ -87,21 +89,24 @@ class _Loader(SourceFileLoader):
 
 
 class _Libraries:
-    """An import finder that finds nothing, but refuses the libraries whose version has changed."""
+    """An import finder that finds nothing, but refuses to mix two versions of a library."""
 
     def __init__(self) -> None:
-        found = {directory: _distributions(directory) for directory in sys.path}
-        self._at_start = {directory: names for directory, names in found.items() if names}
+        found = {directory: dict(_distributions(directory)) for directory in sys.path}
+        self._in_use = {directory: names for directory, names in found.items() if names}
 
     def find_spec(self, name: str, _path: object, _target: object = None) -> None:
         package = name.partition(".")[0]
         if package in sys.stdlib_module_names:
             return
-        for directory, earlier in self._at_start.items():
+        for directory, in_use in self._in_use.items():
             for project, metadata in _distributions(directory).items():
-                is_replaced = earlier.get(project, metadata) != metadata
-                if is_replaced and _provides(Path(directory, metadata), package):
-                    raise ImportError(f"the library {project} was replaced", name=name)
+                if in_use.get(project, metadata) == metadata:
+                    continue
+                if package in (packages := _packages_of(Path(directory, metadata))):
+                    if any(one in sys.modules for one in packages):
+                        raise ImportError(f"the library {project} was replaced", name=name)
+                    in_use[project] = metadata
 
 
 def _distributions(directory: str) -> dict[str, str]:
@@ -118,11 +123,11 @@ def _list_distributions(directory: str, _modified: int) -> dict[str, str]:
     return {name.partition("-")[0].lower(): name for name in sorted(names)}
 
 
-def _provides(metadata: Path, package: str) -> bool:
+def _packages_of(metadata: Path) -> set[str]:
     try:
-        return package in _top_level_names(metadata)
+        return _top_level_names(metadata)
     except OSError:  # an installer is at work
-        return False
+        return set()
 
 
 @cache

@@ -7,10 +7,8 @@ import os
 import shutil
 import signal
 import sys
-from pathlib import Path
 
 import pytest
-import regex
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
@@ -125,24 +123,55 @@ def findings_of(server):
     return report.stdout + report.stderr
 
 
+def record_library(site, *packages):
+    """Write the metadata of an installed library, and return a function that upgrades it."""
+    metadata = site / f"{packages[0]}-1.0.dist-info"
+    metadata.mkdir()
+    (metadata / "RECORD").write_text("".join(f"{name}/__init__.py,,\n" for name in packages))
+    return lambda: metadata.rename(site / f"{packages[0]}-2.0.dist-info")
+
+
+@pytest.mark.workload
+def test_members_replicate_and_restart_with_libraries_that_they_had_not_loaded(site, tmp_path):
+    upgrades = [record_library(site, name) for name in ("icu", "regex", "snowballstemmer")]
+    cluster = Cluster(tmp_path / "data", "--replset", "rs0", "--replicas", "2")
+    cluster.program = PROGRAM
+    search = {"$text": {"$search": "word"}}
+    with cluster, MongoClient(cluster.uri) as client:
+        for upgrade in upgrades:
+            upgrade()
+        client.shop.c.create_index([("text", "text")])
+        client.shop.c.insert_one({"text": "words"})
+
+        def wait_for_members():
+            for member in map(cluster.direct, cluster.addresses("rs0")):
+                wait_until(lambda member=member: member.shop.c.find_one(search))
+
+        wait_for_members()
+        before = {*cluster.pids().values()}
+        for pid in before:
+            os.kill(pid, signal.SIGKILL)
+        wait_until(lambda: len({*cluster.pids().values()} - before) == len(before))
+        wait_for_members()
+
+
 @pytest.mark.workload
 def test_a_replaced_library_needs_a_restart(site, tmp_path):
-    (site / "regex").symlink_to(Path(regex.__file__).parent)
-    metadata = site / "regex-1.0.dist-info"
-    metadata.mkdir()
-    (metadata / "RECORD").write_text("regex/__init__.py,,\n")
-    server, query = Server.up(tmp_path / "data"), {"name": {"$regex": r"^\p{Lu}"}}
+    upgrade = record_library(site, "pymongo", "bson")
+    server = Server.up(tmp_path / "data")
     server.program = PROGRAM
+    # A server always loads `bson`, and `pymongo` only to normalize a password beyond ASCII.
+    create = {"createUser": "ada", "pwd": "Straße", "roles": []}
     with server, MongoClient(server.uri) as client:
-        client.shop.c.insert_one({"name": "Ada"})
-        metadata.rename(site / "regex-2.0.dist-info")
-        with pytest.raises(OperationFailure, match=r"needs a restart.*library regex was replaced"):
-            client.shop.c.count_documents(query)
+        client.shop.c.insert_one({})
+        upgrade()
+        with pytest.raises(OperationFailure, match=r"needs a restart.*pymongo was replaced"):
+            client.admin.command(create)
         assert client.shop.c.count_documents({}) == 1
         assert "Restart the server" in findings_of(server)
     assert LOGS.bugs()
     with server, MongoClient(server.uri) as client:
-        assert client.shop.c.count_documents(query) == 1
+        client.admin.command(create)
         assert "Restart the server" not in findings_of(server)
 
 
