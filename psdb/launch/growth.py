@@ -2,7 +2,8 @@
 
 The config server and the shard become the first members of their replica sets:
 
-1. The directory is verified, and the ports are chosen. A refusal here has changed nothing.
+1. The directory is verified, the ports are chosen, and a connection between the servers is tried.
+   A refusal here has changed nothing.
 2. `cluster.json` is written in its unfinished format. This is the commit point: every other command
    and earlier release now refuses the directory, and the next `psdb up` continues with step 3.
 3. The members' directories are renamed, and each member learns the new addresses. Both are
@@ -15,6 +16,7 @@ The usual bootstrap of `cluster_setup` then initiates the sets and adds the othe
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import shlex
 from collections.abc import Iterator, Sequence
@@ -24,7 +26,7 @@ from typing import Final
 
 from psdb import recovery
 from psdb.cli.messages import print_error, print_line
-from psdb.launch import cluster_file, data_directory, roster
+from psdb.launch import cluster_file, data_directory, rehearsal, roster
 from psdb.launch.data_directory import CONFIG, DirectoryError
 from psdb.launch.key_file import write_key
 from psdb.launch.layout import Layout
@@ -70,14 +72,16 @@ def refusal(dbpath: Path, shape: Shape, command: Sequence[str]) -> ValueError:
     )
 
 
-def begin(dbpath: Path, shape: Shape, port: int, ports: Ports) -> None:
+def begin(dbpath: Path, shape: Shape, options: argparse.Namespace, ports: Ports) -> None:
     """Verify the directory of a single process, and commit it to a layout.
 
-    Raises like `data_directory.require_whole`, or PortError.
+    Raises like `data_directory.require_whole`, PortError, or ValueError for unsuitable options.
     """
     report(f"verifying {dbpath}")
     others = _check_directory(dbpath, shape)
-    layout = _plan(dbpath, shape, port, ports, others)
+    layout = _plan(dbpath, shape, options.port, ports, others)
+    if reason := asyncio.run(rehearsal.obstacle(options, layout.processes[-1].port)):
+        raise ValueError(f"{dbpath} cannot grow: {reason}. Nothing was changed")
     with _locked(dbpath / CONFIG), _locked(dbpath / _SHARD):  # the checks above permit a reader
         if (dbpath / cluster_file.FILE).exists():  # another `psdb up --grow` was faster
             raise in_use(str(dbpath))

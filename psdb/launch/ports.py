@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import argparse
 import socket
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from psdb.launch.layout import HOST
+from psdb.launch.cluster_file import HOST
 
 _CAN_HOLD: Final = sys.platform == "linux"
 """Linux lets two sockets with SO_REUSEADDR bind one port as long as only one of them listens."""
+
+
+def listen_addresses(options: argparse.Namespace) -> list[str]:
+    """Return the addresses on which a server with these options listens."""
+    text = "0.0.0.0" if options.bind_ip_all else options.bind_ip  # noqa: S104
+    return [address.strip() for address in text.split(",")]
 
 
 class Ports:

@@ -32,6 +32,7 @@ from psdb.launch import (
 )
 from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
+from psdb.launch.ports import listen_addresses
 from psdb_base import optional
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
@@ -79,14 +80,9 @@ class _Servers(NamedTuple):
     stop: Callable[[], Awaitable[None]]
 
     def set_address(self, options: argparse.Namespace, port: int) -> None:
-        is_local = all(is_loopback(f"{address}:{port}") for address in _addresses(options))
+        is_local = all(is_loopback(f"{address}:{port}") for address in listen_addresses(options))
         for node in self.nodes:
             node.host = f"{'localhost' if is_local else platform.node().lower()}:{port}"
-
-
-def _addresses(options: argparse.Namespace) -> list[str]:
-    text = "0.0.0.0" if options.bind_ip_all else options.bind_ip  # noqa: S104
-    return [address.strip() for address in text.split(",")]
 
 
 def serve(
@@ -503,7 +499,7 @@ def store_options(options: argparse.Namespace) -> StoreOptions:
 
 async def _listen(server: Server, options: argparse.Namespace, front: Node) -> int:
     """Listen on all configured addresses and return the port."""
-    addresses = _addresses(options)
+    addresses = listen_addresses(options)
     port = options.port
     for address in addresses:
         with _listening("--port", port):

@@ -125,7 +125,9 @@ def _grow_single_process(
         if not options.grow:
             data_directory.check_readable(dbpath)
             raise growth.refusal(dbpath, shape, command)
-        growth.begin(dbpath, shape, options.port, ports)
+        growth.begin(dbpath, shape, options, ports)
+    elif options.grow and not data_directory.has_data(dbpath):  # as after a mistake in --dbpath
+        print_error(f"{dbpath} has no data to grow, so the cluster starts empty")
     if cluster_file.is_unfinished(dbpath):
         check_includes(shape, dbpath)
         growth.finish(dbpath)

@@ -24,6 +24,8 @@ from e2e.cluster.up import Cluster
 from psdb.launch.layout import Layout
 from psdb.launch.shape import Shape
 from psdb_world.files.file_lock import is_locked
+from support import tls_kit
+from support.certificates import Authority
 from support.errors import code_of
 from support.forking import run_psdb
 from support.recovery_kit import snapshot
@@ -303,6 +305,29 @@ def test_a_refused_growth_changes_nothing(data, tmp_path):
     (file,) = data.glob("shard0/data/shop/orders/*.jsonl")
     file.write_bytes(file.read_bytes().replace(b'"c3"', b'"c4"'))
     assert "psdb repair" in refusal(data, *GROW)[1]
+
+
+@pytest.mark.workload
+def test_flags_that_keep_the_servers_apart_are_refused_before_the_growth(data, tmp_path):
+    assert "add 127.0.0.1 to --bind_ip" in refusal(data, *GROW, "--bind_ip", "127.0.0.2")[1]
+    authority = Authority.new(tmp_path)
+    flags = (*GROW, *tls_kit.flags(authority, "preferTLS"))
+    named = authority.authority.issue_cert("db.example.com")
+    named.private_key_and_cert_chain_pem.write_to_path(tmp_path / "server.pem")
+    assert "must be valid for that address" in refusal(data, *flags)[1]
+    authority.issue("server", unit="servers")
+    authority.restrict_to_servers("server")
+    assert "add --tlsClusterFile" in refusal(data, *flags)[1]
+    with Cluster(
+        data, *flags, "--tlsClusterFile", authority.issue("peer", unit="servers")
+    ) as grown:
+        assert orders(grown.client()) == ORDERS
+
+
+@pytest.mark.workload
+def test_the_growth_of_a_directory_without_data_says_so(tmp_path):
+    with Cluster(tmp_path / "mistyped", "--grow", "--routers", "2") as cluster:
+        assert "has no data to grow" in cluster.errors()
 
 
 @pytest.mark.workload
