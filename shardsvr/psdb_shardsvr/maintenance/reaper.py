@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.core.storage import Storage
@@ -9,6 +11,9 @@ from psdb_shardsvr.maintenance.backups import Backups
 from psdb_shardsvr.maintenance.idle_timeout import IdleTimeout
 from psdb_shardsvr.transactions.snapshot_reads import History
 from psdb_world.ports import Clock
+
+_RETRY_SECONDS_MIN: Final = 30 * 60
+"""A shorter session timeout must not let the retry of a write apply it again."""
 
 
 class Reaper:
@@ -29,10 +34,10 @@ class Reaper:
         self._admission = admission
         self._history = history
         self._backups = backups
-        self._idle_timeout = IdleTimeout(clock, session_seconds)
+        self._idle_timeout = IdleTimeout(clock, max(session_seconds, _RETRY_SECONDS_MIN))
 
     async def reap(self) -> None:
-        """Run one pass. A session's record is removed after `session_seconds` without a write."""
+        """Run one pass. A session's record is removed some time after its last write."""
         # The primary's clock has dated the history, so a secondary measures it by the log alone.
         now_ms = self._clock.now_ms() if self._admission.may_start() else 0
         self._storage.engine.versions.collect(now_ms)

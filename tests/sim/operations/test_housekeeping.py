@@ -110,10 +110,14 @@ def test_the_session_timeout_is_a_parameter():
         assert (await run({"startSession": 1}))["timeoutMinutes"] == 2
         await run({"insert": "c", "documents": [{}, {}]}, "db")
         await run({"find": "c", "batchSize": 1, "lsid": session(1)}, "db")
+        write = {"insert": "d", "documents": [{}], "lsid": session(2), "txnNumber": Int64(1)}
+        await run(write, "db")
         await asyncio.sleep(110)
         assert node.member.cursors.open
         await asyncio.sleep(50)
         assert not node.member.cursors.open
+        await run(write, "db")  # a late retry is still recognized
+        assert (await run({"count": "d"}, "db"))["n"] == 1
 
     replicas = SimReplicas(1)
     options = OPTIONS | {"setParameter": {"localLogicalSessionTimeoutMinutes": "2"}}
