@@ -189,7 +189,11 @@ class Catalog:
     def _set_index(self, _ns: str, uuid: bytes, change: Document, wall_ms: int) -> None:
         c, spec = self.by_uuid[uuid], change["spec"]
         if self.adds_index(uuid, change):
-            attach_index(c, make_index(c, spec, wall_ms))
+            index = make_index(c, spec, wall_ms)
+            if index.kind == "text":  # `$text` names no index, so a member cannot keep a second one
+                for name in [name for name, one in c.indexes.items() if one.kind == "text"]:
+                    _detach_index(c, name)
+            attach_index(c, index)
         else:
             c.indexes[spec["name"]].update_spec(spec)
 
