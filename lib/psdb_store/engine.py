@@ -290,6 +290,11 @@ class Engine:
         return bool(memberships) and has_standalone_writes(self.member.marks, memberships[-1][0])
 
     @property
+    def own_indexes(self) -> OwnIndexes | None:
+        """The recorder of index changes, while a standalone can make them without a log entry."""
+        return self._changes.own_indexes
+
+    @property
     def has_own_indexes(self) -> bool:
         """Whether this member has ever changed an index without a log entry."""
         return OWN_INDEXES in self.member.marks

@@ -57,6 +57,9 @@ class OwnIndexes:
         commit: The last log index that the set is known to have committed.
         saved_index: The log index of the checkpoint.
         unsettled: The collections whose definitions have changed after `commit`.
+
+    Attributes:
+        older_members: The addresses of members whose version requires equal indexes.
     """
 
     def __init__(
@@ -64,17 +67,26 @@ class OwnIndexes:
     ) -> None:
         self._member, self._commit, self._saved_index = member, commit, saved_index
         self._unsettled = unsettled
+        self.older_members: list[str] = []
 
     def takes(self, c: Collection, change: Document) -> bool:
         """Store a catalog change and return True, unless it needs a log entry.
 
-        Raises IllegalOperation (20) if the set may yet discard the collection's definition.
+        Raises IllegalOperation (20) if the set has older members, or may yet discard the
+        collection's definition.
         """
         if "spec" not in change:
             return "collMod" in change and encode(change["options"]) == encode(c.stored_options)
         spec = change["spec"]
         if is_constraint(spec) or is_constraint(change.get("before", {})):
             return False
+        if self.older_members:
+            raise MongoError(
+                Code.ILLEGAL_OPERATION,
+                "version 0.8.0 and earlier stop replicating if the members' indexes differ. "
+                f"Upgrade {', '.join(self.older_members)} first, or change the index on the "
+                "replica set's primary",
+            )
         if c in self._unsettled:
             raise MongoError(
                 Code.ILLEGAL_OPERATION,

@@ -6,7 +6,9 @@ import asyncio
 import contextlib
 import random
 import re
+from unittest.mock import AsyncMock
 
+import msgspec
 import pytest
 from bson.binary import Binary
 from bson.int64 import Int64
@@ -238,6 +240,54 @@ def test_a_prepared_transaction_does_not_hold_up_the_standalone():
         await replicas.settled()
         assert (ids(node), list(indexes(node))) == ({1, 2}, ["a"])
         assert (await command(replicas, node, {"validate": "c", "full": True}, "db"))["valid"]
+
+    SimReplicas(3).run(script)
+
+
+@pytest.mark.workload
+def test_indexes_stay_equal_while_a_member_has_an_older_version(monkeypatch):
+    async def script(replicas):
+        node = await stopped_secondary(replicas, create("b"))
+        changes = create(), modify("b", hidden=True), {"dropIndexes": "c", "index": "b"}
+        older = replicas.primary().member
+        fields = msgspec.to_builtins(await older.report())
+        del fields["indexes"]
+        monkeypatch.setattr(older, "report", AsyncMock(return_value=fields))
+        async with standalone(node):
+            for body in changes:
+                with pytest.raises(MongoError, match=f"Upgrade {older.replica_set.own_host} first"):
+                    await command(replicas, node, body, "db")
+            assert indexes(node) == {"b": {"v": 2, "key": KEYS["b"], "name": "b"}}
+            monkeypatch.undo()
+            for body in changes:
+                await command(replicas, node, body, "db")
+        await node.start()
+        await replicas.settled()
+        assert list(indexes(node)) == ["a"]
+
+    SimReplicas(3).run(script)
+
+
+@pytest.mark.workload
+def test_a_replicated_text_index_replaces_a_members_own():
+    def text(field):
+        return {"createIndexes": "c", "indexes": [{"key": {field: "text"}, "name": field}]}
+
+    async def script(replicas):
+        node = await stopped_secondary(replicas, {"insert": "c", "documents": [{"b": "word"}]})
+        async with standalone(node):
+            await command(replicas, node, text("a"), "db")
+        await node.start()
+        await replicas.settled()
+        await command(replicas, replicas.primary(), text("b"), "db")
+        count = {"count": "c", "query": {"$text": {"$search": "word"}}}
+        for _ in "before", "after a restart":
+            await replicas.settled()
+            assert list(indexes(node)) == ["b"]
+            reply = await admin(node, count | {"$readPreference": {"mode": "secondary"}}, "db")
+            assert reply["n"] == 1
+            node.cut_power()
+            await node.start()
 
     SimReplicas(3).run(script)
 
