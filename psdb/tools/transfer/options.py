@@ -53,7 +53,7 @@ class WriteOptions:
     """Write in input order and stop at the first failure."""
     bypass_validation: bool = False
     keeps_empty_timestamps: bool = False
-    """Whether an insert keeps a top-level `Timestamp(0, 0)`, which `mongoimport` does not."""
+    """Whether a write keeps a top-level `Timestamp(0, 0)`, which `mongoimport` does not."""
     workers: int = 1
     """Concurrent batches. Only unordered inserts use more than one."""
 

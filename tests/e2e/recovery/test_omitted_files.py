@@ -76,6 +76,26 @@ def test_the_printed_command_imports_every_type(tmp_path, is_damaged):
         assert _stored(client.recovered[name]) == expected[is_damaged:]
 
 
+@pytest.mark.workload
+@pytest.mark.parametrize(
+    "flags", [["--mode=upsert"], ["--mode=merge"], ["--mode=upsert", "--upsertFields=absent"]]
+)
+def test_every_mode_keeps_an_empty_timestamp(tmp_path, flags):
+    documents = [{"_id": n, "v": Timestamp(0, n % 2)} for n in range(3)]
+    lines = (
+        record_line(n + 1, b'{"_id":%d,"v":{"$timestamp":{"t":0,"i":%d}}}' % (n, n % 2))
+        for n in range(3)
+    )
+    (file := tmp_path / "file").write_bytes(header_line("a.b", bytes(16)) + b"".join(lines))
+    data = tmp_path / "data"
+    done = run_psdb(
+        "import", f"--dbpath={data}", "--type=psdb", "-d", "a", "-c", "b", *flags, str(file)
+    )
+    assert "3 document(s) imported successfully" in done.stderr
+    with psdb.open(data) as client:
+        assert list(client.a.b.find()) == documents
+
+
 def _read(file, *lines):
     file.write_bytes(b"".join(lines))
     with read_input(file, ReadOptions(format="psdb")) as checked:

@@ -123,7 +123,7 @@ def _write(
         return 0, batch.rejected
     try:
         if batch.command:
-            reply: Any = _insert(collection, batch.command, options)
+            reply: Any = _run_command(collection, batch.command, options)
         else:
             outcome = collection.bulk_write(
                 batch.operations,
@@ -147,9 +147,9 @@ def _write(
     return written, errors if errors and options.ordered else errors + batch.rejected
 
 
-def _insert(collection: Collection[Any], fields: Document, options: WriteOptions) -> Document:
-    """Run an `insert` command, and return its reply in the form of a bulk write's."""
-    command = {"insert": collection.name, **fields}
+def _run_command(collection: Collection[Any], fields: Document, options: WriteOptions) -> Document:
+    """Write one document, and return the reply in the form of a bulk write's."""
+    command = {"insert" if "documents" in fields else "update": collection.name, **fields}
     if options.bypass_validation:
         command["bypassDocumentValidation"] = True
     if concern := collection.write_concern.document:
@@ -157,7 +157,7 @@ def _insert(collection: Collection[Any], fields: Document, options: WriteOptions
     reply = collection.database.command(command)
     failure = reply.get("writeConcernError")
     return {
-        "nInserted": reply["n"],
+        "nInserted": reply.get("n", 1),  # MongoDB reports no count for `w: 0`
         "writeErrors": reply.get("writeErrors", []),
         "writeConcernErrors": [failure] if failure else [],
     }

@@ -30,7 +30,7 @@ _BATCH_BYTES: Final = 8 * 1024 * 1024
 class Batch:
     """Write operations with their input lines, and the documents that did not become one.
 
-    `command` replaces a single insert that needs an option which `bulk_write` lacks.
+    `command` replaces a single write that needs an option which `bulk_write` lacks.
     """
 
     operations: list[Any] = field(default_factory=list)
@@ -48,17 +48,18 @@ class Batch:
 def document_batches(checked: CheckedInput, options: WriteOptions) -> Iterator[Batch]:
     """Yield the operations that do not depend on the stored documents."""
     batch, size = Batch(), 0
-    is_exact = options.keeps_empty_timestamps and options.mode == "insert"
     for line, raw in checked.documents():
-        if is_exact and (fields := write_options([raw])):
-            yield batch
-            yield Batch(lines=[line], command={"documents": [raw_document(raw)], **fields})
-            batch, size = Batch(), 0
-            continue
         try:
-            batch.add(line, _operation(raw, options))
+            operation = _operation(raw, options)
         except TransferError as error:
             batch.rejected.append(Problem(line, str(error)))
+        else:
+            if isinstance(operation, dict):
+                yield batch
+                yield Batch(lines=[line], command=operation)
+                batch, size = Batch(), 0
+                continue
+            batch.add(line, operation)
         size += len(raw)
         if batch.rejected or len(batch.lines) == _BATCH_DOCUMENTS or size > _BATCH_BYTES:
             yield batch
@@ -165,25 +166,30 @@ def _groups(rows: Iterable[TableRow], count: int) -> Iterator[list[TableRow]]:
 
 
 def _operation(raw: bytes, options: WriteOptions, *, is_row: bool = False) -> Any:
-    """Return the write for a document, or None if there is nothing to delete."""
+    """Return a document's write or `Batch.command`, or None if there is nothing to delete."""
     if error := size_error(raw):
         raise TransferError(error)
+    exact = write_options([raw]) if options.keeps_empty_timestamps else {}
+    whole = raw_document(raw)
+    insert = {"documents": [whole], **exact} if exact else InsertOne(whole)
     if options.mode == "insert":
-        return InsertOne(raw_document(raw))
+        return insert
     document = bson_codec.decode(raw)
     keys = {path: key_value(document, path) for path in options.upsert_fields}
     if all(value is None for value in keys.values()):
-        return None if options.mode == "delete" else InsertOne(raw_document(raw))
+        return None if options.mode == "delete" else insert
     if options.mode == "delete":
         return DeleteOne(_filter(keys))
     if options.mode == "merge":
-        update: Any = {"$set": raw_document(raw)}  # as in mongoimport, a dotted name is a path
+        update: Any = {"$set": whole}  # as in mongoimport, a dotted name is a path
         if is_row:
             update = _update(document, [(name,) for name in document])
         return UpdateOne(_filter(keys), update, upsert=True)
     if next(iter(document)).startswith("$"):
         raise TransferError("a replacement cannot begin with a $ field; rename the field")
-    return ReplaceOne(_filter(keys), raw_document(raw), upsert=True)
+    if exact:
+        return {"updates": [{"q": _filter(keys), "u": whole, "upsert": True}], **exact}
+    return ReplaceOne(_filter(keys), whole, upsert=True)
 
 
 def _filter(keys: Document) -> Any:
