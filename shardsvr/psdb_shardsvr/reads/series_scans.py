@@ -376,7 +376,8 @@ class _Search:
         fits = query.collection.count * _COLUMN_ROW_BYTES <= COLUMN_BUDGET.bytes_max
         if not fits:
             return at_present
-        returns_matches = read.needed is None and read.sort is None and not read.stages
+        keeps_all = read.sort is None and all(stage.one_to_one for stage in read.stages)
+        returns_matches = keeps_all and read.needed is None
         return self._rows / (_CACHED_PER_RETURNED if returns_matches else _CACHED_PER_FETCH)
 
     @pausable

@@ -252,11 +252,12 @@ def test_a_series_is_fetched_only_if_that_costs_less_than_its_columns(member, le
     assert examined <= work["documents"] < examined + 10
 
 
-def test_a_longer_series_is_fetched_if_the_read_returns_its_measurements(member):
+@pytest.mark.parametrize("stages", [[], [{"$set": {"unit": "C"}}]])
+def test_a_longer_series_is_fetched_if_the_read_returns_its_measurements(member, stages):
     member.run(create="c", timeseries=WITH_META)
     rows = [{"t": ago(n), "m": {"host": int(n >= 60)}, "v": n} for n in range(2400)]
     member.run(insert="c", documents=rows)
-    values, work = member.values("c", {"$match": {"m.host": 0}})
+    values, work = member.values("c", {"$match": {"m.host": 0}}, *stages)
     assert values == [*range(60)]
     assert work["documents"] < 70
 
