@@ -24,7 +24,7 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache
-from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib.machinery import BuiltinImporter, ModuleSpec, SourceFileLoader
 from importlib.util import find_spec, spec_from_file_location
 from pathlib import Path
 from types import CodeType
@@ -214,7 +214,8 @@ def keeping_code() -> Iterator[None]:
     if not files:
         found = ((entry.path, entry.stat()) for entry in _walk(directories))
         files = {path: (status.st_size, status.st_mtime_ns, 0) for path, status in found}
-    sys.meta_path[:0] = [_Sources(roots, files, copy), _Libraries()]
+    at = sys.meta_path.index(BuiltinImporter)  # after any hooks, which must still see each import
+    sys.meta_path[at:at] = [_Sources(roots, files, copy), _Libraries()]
 
 
 def worker_program(directory: str) -> str:

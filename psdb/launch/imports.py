@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
-from importlib.machinery import BuiltinImporter, ModuleSpec, SourceFileLoader
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from typing import Final
 
 from psdb_world import collector
@@ -44,7 +44,7 @@ def importing_server(*, keeps_code: bool = False) -> Iterator[None]:
     `keeps_code` fixes the process's version meanwhile, and belongs to its longest imports.
     """
     if SourceFinder not in sys.meta_path:  # after any hooks, which must still see each import
-        sys.meta_path.insert(sys.meta_path.index(BuiltinImporter), SourceFinder)
+        sys.meta_path.insert(sys.meta_path.index(PathFinder), SourceFinder)
     hidden = [name for name in _UNUSED if name not in sys.modules]
     sys.modules.update(dict.fromkeys(hidden))  # type: ignore[arg-type]
     try:
