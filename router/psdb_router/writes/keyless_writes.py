@@ -20,6 +20,7 @@ from collections.abc import Callable
 from typing import Final
 
 from bson.binary import Binary
+from bson.int64 import Int64
 from msgspec import Struct
 
 from psdb_base.documents import order
@@ -53,12 +54,22 @@ _FLAGS: Final = frozenset((bool, int))
 _ALLOWED_OPERATORS: Final = (tree.ExprNode, tree.JsonSchema, tree.Text)
 
 
-class KeylessWriter(Struct, frozen=True):
-    """The collaborators of the two-phase write protocol."""
+class KeylessWriter(Struct):
+    """The collaborators of the two-phase write protocol.
+
+    Attributes:
+        last_round: A Lamport clock, which orders the attempts at a statement on all routers.
+    """
 
     routing: RoutingTable
     random: Random
     clock: HybridClock
+    last_round: int = 0
+
+    def new_attempt(self, statement: str, after: int = 0) -> Document:
+        self.last_round = max(self.last_round, after) + 1
+        identifier = Binary(self.random.uuid(), 4)
+        return {"of": statement, "id": identifier, "round": Int64(self.last_round)}
 
 
 class WriteAttempt:
@@ -101,10 +112,7 @@ class WriteAttempt:
         if "txnNumber" in client and passthrough.op.transaction is None:
             self._command["stmtIds"] = [statement_id]
             session = bytes(client["lsid"]["id"]).hex()
-            self.attempt = {
-                "of": f"{session}:{client['txnNumber']}:{statement_id}",
-                "id": Binary(writer.random.uuid(), 4),
-            }
+            self.attempt = writer.new_attempt(f"{session}:{client['txnNumber']}:{statement_id}")
 
     @property
     def selects_by_id(self) -> bool:
@@ -132,8 +140,7 @@ class WriteAttempt:
         Otherwise return the shard and a filter that selects the chosen document. The filter is None
         if the shard has already executed the statement.
         """
-        targets = [(await self._writer.routing.shard(each), self.routed(each)) for each in shards]
-        parts = await self._passthrough.run_on_each(targets, self._db, self._command)
+        parts = await self._search(shards)
         candidates: list[tuple[str, Document]] = []
         for shard, part in zip(shards, parts, strict=True):
             if part.get("executed"):
@@ -152,6 +159,20 @@ class WriteAttempt:
         if self._statement.get("collation") or not self.selects_by_id:
             key_filter["_id"] = {"$eq": document.get("_id", MISSING)}
         return shard, key_filter | self._same_place(document)
+
+    async def _search(self, shards: list[str]) -> list[Document]:
+        """Query the shards, in a later round if one of them knows a later attempt."""
+        routing, retries = self._writer.routing, Retries(self._passthrough.op)
+        while True:
+            targets = [(await routing.shard(each), self.routed(each)) for each in shards]
+            try:
+                return await self._passthrough.run_on_each(targets, self._db, self._command)
+            except MongoError as error:
+                if self.attempt is None or not is_superseded(error):
+                    raise
+                retries.note_miss(self)
+                after = error.extra.get("round", 0)
+                self.attempt = self._writer.new_attempt(self.attempt["of"], after)
 
     def _same_place(self, document: Document) -> Document:
         """Return a filter that holds while the fields that sort a document keep their values."""

@@ -29,7 +29,7 @@ class Attempts:
     """The latest attempt of each write statement that has no shard key."""
 
     def __init__(self) -> None:
-        self._latest: dict[str, Any] = {}
+        self._latest: dict[str, Document] = {}
 
     def begin(self, attempt: Document) -> None:
         """Register a new attempt of a statement, which invalidates the earlier ones.
@@ -37,21 +37,37 @@ class Attempts:
         A router starts an attempt on all shards when it searches for the statement's target. The
         search either sees an earlier attempt's effect or precedes it. In the second case, a delayed
         message of the earlier attempt must not execute.
+
+        A search can be delayed too. If each shard kept the attempt that arrived last, two could
+        each keep one shard, and both write. Attempts therefore have an order, as ballots do in
+        Paxos. Those of a router of 0.8.0 or earlier lack it.
         """
         of = attempt["of"]
+        latest = self._latest.get(of, attempt)
+        if "round" in latest and "round" in attempt and _rank(attempt) < _rank(latest):
+            raise _overtaken(latest)
         self._latest.pop(of, None)
-        self._latest[of] = attempt["id"]
+        self._latest[of] = attempt
         if len(self._latest) > _ATTEMPTS_MAX:
             del self._latest[next(iter(self._latest))]
 
     def check(self, attempt: Document) -> None:
-        """Reject a superseded attempt. The router recognizes the error by `overtaken`."""
-        if self._latest.get(attempt["of"], attempt["id"]) != attempt["id"]:
-            raise MongoError(
-                Code.CONFLICTING_OPERATION_IN_PROGRESS,
-                "another attempt at this statement has begun meanwhile",
-                extra={"overtaken": True},
-            )
+        """Reject a superseded attempt."""
+        if (latest := self._latest.get(attempt["of"], attempt))["id"] != attempt["id"]:
+            raise _overtaken(latest)
+
+
+def _rank(attempt: Document) -> tuple[int, bytes]:
+    return attempt["round"], bytes(attempt["id"])
+
+
+def _overtaken(latest: Document) -> MongoError:
+    """Return the error of a superseded attempt, which the router recognizes by `overtaken`."""
+    return MongoError(
+        Code.CONFLICTING_OPERATION_IN_PROGRESS,
+        "another attempt at this statement has begun meanwhile",
+        extra={"overtaken": True, "round": latest.get("round", 0)},
+    )
 
 
 class VersionCheck(Protocol):
