@@ -90,7 +90,7 @@ class RoutingMetadata:
         is_past: `ranges` are those that the shard owned at the time of a snapshot read, and may
             have left it since.
         sources: The expected versions of other namespaces that the request reads.
-        attempt: `{of, id}`: a session's statement and the id of this attempt to run it.
+        attempt: `{of, id, round}`: a session's statement, and the id and order of an attempt at it.
         upserted: The document to insert if nothing matches. The router builds it, because it needs
             the shard key to choose the shard.
     """
