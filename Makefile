@@ -16,7 +16,7 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-release test-image test-windows coverage replay explore explore-operating explore-outages soak compat \
-  parity jstests tools lint format docs bench bench-scale dist lock platforms clean
+  parity jstests tools lint format docs figures bench bench-scale dist lock platforms clean
 
 help:
 	@echo "make run          start PSDB and its dashboard on mongodb://127.0.0.1:27017"
@@ -43,8 +43,9 @@ help:
 	@echo "make lint         check style, import layers, types and the coding rules"
 	@echo "make format       format the code and apply safe lint fixes"
 	@echo "make docs         regenerate the reference pages and build the manual in site/"
+	@echo "make figures      measure the figures of the manual, or some of them (ARGS=NAME)"
 	@echo "make bench        compare with MongoDB, or with another checkout (AGAINST=PATH)"
-	@echo "make bench-scale  benchmark sharded clusters and write docs/reference/scale.md"
+	@echo "make bench-scale  benchmark sharded clusters"
 	@echo "make dist         build and test the wheel and the source archive in dist/"
 	@echo "make lock         regenerate requirements.lock and requirements-image.lock"
 	@echo "make platforms    check the wheels of each platform, and update docs/reference/limits.md"
@@ -156,6 +157,9 @@ lint: install
 	$(BIN)/lint-imports
 	$(BIN)/mypy
 	$(BIN)/python -m pytest -q tests/lint
+
+figures: install
+	$(BIN)/python bench/figures.py $(ARGS)
 
 bench: install
 	$(BIN)/python $(if $(AGAINST),bench/against.py $(AGAINST),bench/versus.py) $(ARGS)

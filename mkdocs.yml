@@ -82,7 +82,6 @@ nav:
       - reference/full-text-search.md
       - reference/limits.md
       - reference/performance.md
-      - reference/scale.md
       - reference/formats.md
       - reference/public-api.md
   - changelog.md

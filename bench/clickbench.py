@@ -1,10 +1,10 @@
 """The server CPU time for ClickBench's 43 MongoDB pipelines on generated rows, beside MongoDB.
 
-    python bench/clickbench.py CHECKOUT [--mongod PATH] [--publish]
+    python bench/clickbench.py CHECKOUT [--mongod PATH]
 
 The schema, the indexes and the queries are read from a checkout of ClickHouse/ClickBench. The rows
 are not ClickBench's, so the figures cannot be compared with its published ones. After the load and
-a restart, each query runs twice. `--publish` writes `bench/results/clickbench.json`.
+a restart, each query runs twice.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import random
 import re
 import statistics
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -25,9 +26,6 @@ from bson import Int64, json_util
 from documents import FLOOR_SECONDS, id_of, load, restart, server_pair
 from large import Server
 
-from psdb_base.version import PSDB_VERSION
-
-RESULTS = Path(__file__).parent / "results/clickbench.json"
 DOCUMENTS = 100_000
 START = datetime.datetime(2013, 7, 1, tzinfo=datetime.UTC)
 LETTERS = "абвгдежзиклмнопрстуя"
@@ -135,19 +133,15 @@ def compare(servers: list[Server], pipelines: list[Pipeline]) -> dict[str, list[
     return ratios
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("checkout", type=Path)
-    parser.add_argument("--mongod", type=Path, help="default: as for bench/versus.py")
-    parser.add_argument("--publish", action="store_true")
-    options = parser.parse_args()
-    paths = [options.checkout / "mongodb" / name for name in ("create.txt", "load", "queries.sql")]
+def measure(checkout: Path, mongod: Path, documents: int = DOCUMENTS) -> dict[str, Any]:
+    paths = [checkout / "mongodb" / name for name in ("create.txt", "load", "queries.sql")]
     if not all(map(Path.is_file, paths)):
-        parser.error(f"{options.checkout} is not a checkout of ClickBench")
+        raise SystemExit(f"{checkout} is not a checkout of ClickBench")
     schema, script, queries = (path.read_text(encoding="utf-8") for path in paths)
-    raws = list(Generator(1).rows(re.findall(r"^(\w+)\.(\w+)", schema, re.MULTILINE)))
+    rows = Generator(1).rows(re.findall(r"^(\w+)\.(\w+)", schema, re.MULTILINE))
+    raws = list(islice(rows, documents))
     pipelines = list(map(json_util.loads, queries.splitlines()))
-    with server_pair(options.mongod or deployments.find_mongod()) as servers:
+    with server_pair(mongod) as servers:
         for server in servers:
             for keys in re.findall(r"createIndex\((.*)\)", script):
                 server.client.bench.hits.create_index(list(json.loads(keys).items()))
@@ -156,8 +150,15 @@ def main() -> None:
         for server in servers:
             server.client.bench.hits.drop_indexes()
         results["Without indexes"] = compare(servers, pipelines)
-    if options.publish:
-        RESULTS.write_text(json.dumps(results | {"psdbVersion": PSDB_VERSION}) + "\n")
+    return results
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("checkout", type=Path)
+    parser.add_argument("--mongod", type=Path, help="default: as for bench/versus.py")
+    options = parser.parse_args()
+    measure(options.checkout, options.mongod or deployments.find_mongod())
 
 
 if __name__ == "__main__":

@@ -1,17 +1,16 @@
 """The server CPU time for ordinary kinds of document, before and after a restart, beside MongoDB.
 
-    python bench/documents.py [--mongod PATH] [--kinds ledger article] [--publish]
+    python bench/documents.py [--mongod PATH] [--kinds ledger article]
 
 Both servers are one-member replica sets with equal caches. Cold work is the first after a restart,
 with the files in the operating system's cache; data beyond a server's cache is in the same state.
-Every document is read back and compared. `--publish` writes `bench/results/documents.json`.
+Every document is read back and compared.
 """
 
 from __future__ import annotations
 
 import argparse
 import datetime
-import json
 import random
 import signal
 import statistics
@@ -31,9 +30,6 @@ from large import START, WORDS, Server
 from pymongo import UpdateOne
 from pymongo.collection import Collection
 
-from psdb_base.version import PSDB_VERSION
-
-RESULTS = Path(__file__).parent / "results/documents.json"
 KINDS = ("plain", "mongoose", "ledger", "article", "embedding", "file")
 SHELVES = 200
 FLOOR_SECONDS = 0.01
@@ -221,26 +217,15 @@ def compare(
     return ratios
 
 
-def publish(ratios: dict[str, dict[str, float]]) -> None:
-    RESULTS.write_text(json.dumps(ratios | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n")
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--mongod", type=Path, help="default: as for bench/versus.py")
     parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)
     parser.add_argument("--megabytes", type=int, default=30, help="of each kind")
     parser.add_argument("--cache", type=int, default=2048, help="MB, for each server")
-    parser.add_argument("--publish", action="store_true")
     options = parser.parse_args()
-    names = ("kinds", "megabytes", "cache")
-    if options.publish and any(vars(options)[name] != parser.get_default(name) for name in names):
-        parser.error("--publish measures all kinds, at the default sizes")
-    ratios = compare(
-        options.mongod or deployments.find_mongod(), *(vars(options)[name] for name in names)
-    )
-    if options.publish:
-        publish(ratios)
+    mongod = options.mongod or deployments.find_mongod()
+    compare(mongod, options.kinds, options.megabytes, options.cache)
 
 
 if __name__ == "__main__":

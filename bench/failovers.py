@@ -9,7 +9,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 RECORD = ROOT / "bench/results/failovers.jsonl"
-PICTURE = ROOT / "docs" / "pictures" / "failovers.svg"
+PICTURE = RECORD.with_suffix(".svg")
 WIDTH, LEFT, ROW, TOP = 720, 190, 44, 40
 SECONDS_MAX = 8.0
 

@@ -2,13 +2,11 @@
 
     .venv/bin/python bench/footprint.py [NAME=CHECKOUT]
 
-An optional second checkout, with its own `.venv`, is measured in alternating steps. Writes
-`bench/results/footprint.json`.
+An optional second checkout, with its own `.venv`, is measured in alternating steps.
 """
 
 from __future__ import annotations
 
-import json
 import statistics
 import sys
 import tempfile
@@ -21,10 +19,8 @@ sys.path[:0] = [str(ROOT / "tests")]
 
 from sides import Side, timed  # noqa: E402
 
-from psdb_base.version import PSDB_VERSION  # noqa: E402
 from support.servers import RawClient, Server  # noqa: E402
 
-RESULTS = Path(__file__).parent / "results/footprint.json"
 DOCUMENTS = 1_000_000
 BATCH = 5000
 CONNECTIONS = 800
@@ -122,7 +118,6 @@ def main() -> None:
         name: {row: round(statistics.median(values), 1) for row, values in tree.samples.items()}
         for name, tree in trees.items()
     }
-    RESULTS.write_text(json.dumps(found | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n")
     print(found)
 
 

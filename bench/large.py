@@ -1,19 +1,17 @@
 """A collection much larger than the cache, on PSDB and on a release build of MongoDB in turn.
 
-    python bench/large.py [--mongod PATH] [--documents 1000000] [--publish]
+    python bench/large.py [--mongod PATH] [--documents 1000000]
 
 Both run as one-member replica sets. PSDB has a cache of 256 MB. MongoDB has 1 GB, because with less
 its load takes many times as long. Without `--mongod`, only PSDB runs. The operating system's page
 cache stays warm for both. Memory is the anonymous memory of all server processes, sampled five
-times a second. `--publish` stores the result in `bench/results/large.json`, under its number of
-documents.
+times a second.
 """
 
 from __future__ import annotations
 
 import argparse
 import datetime
-import json
 import os
 import random
 import signal
@@ -35,9 +33,8 @@ from pymongo.collection import Collection
 from sides import cpu_seconds
 
 from psdb.launch.ports import Ports
-from psdb_base.version import PSDB_VERSION
 
-RESULTS = Path(__file__).parent / "results/large.json"
+PSDB = str(Path(sys.executable).with_name("psdb"))
 BATCH = 5000
 WORDS = [
     f"{a}{b}{c}"
@@ -227,39 +224,39 @@ def show(servers: dict[str, Server]) -> None:
         print(f"| {row} | {' | '.join(cells)} | {ratio} |")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--psdb", default=str(Path(sys.executable).with_name("psdb")))
-    parser.add_argument("--mongod")
-    parser.add_argument("--documents", type=int, default=1_000_000)
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--keep", help="move PSDB's data directory here at the end")
-    parser.add_argument("--publish", action="store_true")
-    options = parser.parse_args()
-    commands = {"PSDB": [options.psdb, "up", "--replset=rs0", "--replicas=1", "--cacheSizeMB=256"]}
-    if options.mongod:
+def compare(
+    psdb: str, mongod: Path | None, documents: int, seed: int = 1, keep: Path | None = None
+) -> dict[str, dict[str, float]]:
+    """Print and return the rows of each server."""
+    commands = {"PSDB": [psdb, "up", "--replset=rs0", "--replicas=1", "--cacheSizeMB=256"]}
+    if mongod:
         flags = ["--replSet=rs0", "--wiredTigerCacheSizeGB=1", "--nounixsocket"]
-        commands["MongoDB"] = [options.mongod, *flags]
+        commands["MongoDB"] = [str(mongod), *flags]
     servers, reports = {}, []
     for name, command in commands.items():
         with tempfile.TemporaryDirectory(prefix="large-") as directory:
             server = servers[name] = Server(command, directory)
             server.start(initiate=name == "MongoDB")
             try:
-                reports.append(run(server, options.documents, options.seed))
+                reports.append(run(server, documents, seed))
             finally:
                 server.stop(signal.SIGTERM)
-            if name == "PSDB" and options.keep:
-                Path(directory).rename(options.keep)
+            if name == "PSDB" and keep:
+                Path(directory).rename(keep)
     show(servers)
     if reports[0] != reports[-1]:
         raise SystemExit("the servers' final reports differ")
-    if options.publish:
-        results = json.loads(RESULTS.read_text()) if RESULTS.exists() else {}
-        results[str(options.documents)] = {
-            name: one.rows | {"cpu": one.cpu} for name, one in servers.items()
-        }
-        RESULTS.write_text(json.dumps(results | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n")
+    return {name: server.rows for name, server in servers.items()}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--psdb", default=PSDB)
+    parser.add_argument("--mongod", type=Path)
+    parser.add_argument("--documents", type=int, default=1_000_000)
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--keep", type=Path, help="move PSDB's data directory here at the end")
+    compare(**vars(parser.parse_args()))
 
 
 if __name__ == "__main__":

@@ -1,16 +1,14 @@
 """The time and memory of maintenance operations on a collection much larger than the cache.
 
-    python bench/maintenance.py [--documents 1000000] [--only replica-set|cluster] [--publish]
+    python bench/maintenance.py [--documents 1000000] [--only replica-set|cluster]
 
 The data is that of `large.py`, and each server has a cache of 256 MB. Memory is the peak anonymous
 memory of the largest process that takes part, server or tool, sampled ten times a second.
-`--publish` stores the result in `bench/results/maintenance.json`.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
 import shutil
 import signal
 import subprocess
@@ -27,9 +25,6 @@ from bson import MinKey
 from large import PORTS, batches, create_indexes, descendants, memory_mb
 from pymongo import MongoClient
 
-from psdb_base.version import PSDB_VERSION
-
-RESULTS = Path(__file__).parent / "results/maintenance.json"
 PSDB = str(Path(sys.executable).with_name("psdb"))
 CACHE = "--cacheSizeMB=256"
 
@@ -164,7 +159,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--documents", type=int, default=1_000_000)
     parser.add_argument("--only", choices=("replica-set", "cluster"))
-    parser.add_argument("--publish", action="store_true")
     options = parser.parse_args()
     session = Session()
     print("| Operation | Time, s | Peak memory, MB |\n|---|--:|--:|")
@@ -174,9 +168,6 @@ def main() -> None:
             offline(session, Path(directory), options.documents)
         if options.only != "replica-set":
             cluster(session, Path(directory, "cluster"), options.documents)
-    if options.publish:
-        results = {"documents": options.documents, "psdbVersion": PSDB_VERSION}
-        RESULTS.write_text(json.dumps(results | {"rows": session.rows}, indent=1) + "\n")
 
 
 if __name__ == "__main__":

@@ -7,7 +7,6 @@ open and drop their data, and a checkpoint follows. Resident memory is sampled a
 one minute after the last. A second server then loads many documents under `loop_probe`, to find the
 longest garbage collection pause in CPU time.
 
-Writes `bench/results/memory.json`.
 Exits with 1 if memory grows after the fourth round or stays high, or if
 a pause is too long.
 """
@@ -27,11 +26,9 @@ from pymongo import MongoClient
 ROOT: Final = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from psdb_base.version import PSDB_VERSION  # noqa: E402
 from support.memory_kit import Visitors  # noqa: E402
 from support.servers import Server  # noqa: E402
 
-RESULTS: Final = ROOT / "bench/results/memory.json"
 STEADY_ROUND: Final = 4
 """Memory must not grow after this round."""
 GROWTH_MIB: Final = 32
@@ -99,7 +96,7 @@ def main() -> int:
         "--documents", type=int, default=1_000_000, help="0 skips the GC measurement"
     )
     options = parser.parse_args()
-    results = json.loads(RESULTS.read_text(encoding="utf-8")) if RESULTS.exists() else {}
+    results = {}
     wrong = False
     if options.rounds:
         memory = rounds(options.rounds, int(options.megabytes * 1_000_000), options.rest)
@@ -110,9 +107,6 @@ def main() -> int:
     if options.documents:
         pauses = results["collections"] = collections(options.documents)
         wrong |= max(pauses["loading_ms"], pauses["using_ms"]) > COLLECTION_MS_MAX
-    RESULTS.write_text(
-        json.dumps(results | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n", encoding="utf-8"
-    )
     sys.stdout.write(json.dumps(results, indent=1) + "\n")
     return int(wrong)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import json
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -14,8 +13,6 @@ from typing import Any, NamedTuple
 import deployments
 from pymongo import MongoClient
 from pymongo.database import Database
-
-from psdb_base.version import PSDB_VERSION
 
 
 class Side(NamedTuple):
@@ -54,21 +51,14 @@ def both(topology: str, mongod: Path) -> Iterator[list[Side]]:
         yield [Side(psdb, ours.bench), Side(mongodb, theirs.bench)]
 
 
-def record(
-    description: str, name: str, measure: Callable[[list[Side]], dict[str, list[float]]]
-) -> None:
-    """Print rows of figures for one-member replica sets, and save them with `--publish`."""
+def print_rows(description: str, measure: Callable[[list[Side]], dict[str, list[float]]]) -> None:
+    """Print rows of figures for one-member replica sets."""
     parser = argparse.ArgumentParser(description=description, epilog=measure.__doc__)
     parser.add_argument("--mongod", type=Path, help="a release build of MongoDB 7.0")
-    parser.add_argument("--publish", action="store_true")
     options = parser.parse_args()
     with both("single", options.mongod or deployments.find_mongod()) as sides:
-        rows = {title: [round(one, 2) for one in row] for title, row in measure(sides).items()}
-    for title, row in rows.items():
-        print(f"{title:45}", *(f"{one:8.2f}" for one in row))
-    if options.publish:
-        text = json.dumps(rows | {"psdbVersion": PSDB_VERSION}, indent=1)
-        (Path(__file__).parent / f"results/{name}.json").write_text(text + "\n")
+        for title, row in measure(sides).items():
+            print(f"{title:45}", *(f"{one:8.2f}" for one in row))
 
 
 def compare(topology: str, workload: Workload, mongod: Path, only: str) -> None:

@@ -90,4 +90,4 @@ def measure(sides: list[pairs.Side]) -> dict[str, list[float]]:
 if __name__ == "__main__":
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # MongoDB opens each table
-    pairs.record(__doc__, "polling", measure)
+    pairs.print_rows(__doc__, measure)

@@ -1,13 +1,12 @@
 """Sharding benchmark: the gain from more shards, routing overhead, and the number of chunks.
 
 Servers and clients are separate processes that share one machine, so compare figures only within a
-run. Writes `bench/results/scale.json`, `docs/reference/scale.md` and its charts.
+run. The report is printed as Markdown.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
 import os
 import statistics
 import sys
@@ -26,10 +25,8 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests"))
 sys.path.insert(0, str(ROOT / "bench"))
 
-import charts  # noqa: E402
 import growth  # noqa: E402
 
-from psdb_base.version import PSDB_VERSION  # noqa: E402
 from support.servers import Server  # noqa: E402
 
 DOCUMENTS = 10_000
@@ -207,40 +204,7 @@ def _table(heads: list[str], rows: list[list[str]]) -> str:
     return "\n".join(lines)
 
 
-def write_page(results: dict[str, Any]) -> None:
-    """Write `docs/reference/scale.md` and its charts."""
-    pictures = ROOT / "docs/pictures"
-    counts = list(results["settled"]["PSDB"]["requests"])
-    lines = {"Limit": [(float(count), float(count)) for count in counts]}
-    for state, suffix in (("settled", ""), ("moved", ", orphans")):
-        for system, figures in results[state].items():
-            lines[system + suffix] = [(float(n), growth.gain(figures, n)) for n in counts]
-    charts.write(
-        pictures / "scale-gain.svg",
-        charts.line_chart("Gain of the busiest shard", "shards", "gain", lines),
-    )
-    charts.write(
-        pictures / "scale-chunks.svg",
-        charts.line_chart(
-            "Latency by number of chunks",
-            "chunks",
-            "ms",
-            {
-                name: [(float(n), row[key] / divisor) for n, row in results["chunks"].items()]
-                for name, key, divisor in (
-                    ("targeted find_one", "find_us", 1000),
-                    ("split", "split_ms", 1),
-                    ("moveRange", "move_ms", 1),
-                    ("find after a move", "refresh_ms", 1),
-                )
-            },
-            log_x=True,
-        ),
-    )
-    (ROOT / "docs/reference/scale.md").write_text(_page(results), encoding="utf-8")
-
-
-def _growth_sections(settled: dict[str, Any], moved: dict[str, Any]) -> str:
+def _growth_sections(settled: dict[str, Any], moved: dict[str, Any], documents: int) -> str:
     ours, theirs = settled["PSDB"], settled["MongoDB"]
     most = list(ours["requests"])[-1]
     gains = _table(
@@ -283,10 +247,10 @@ def _growth_sections(settled: dict[str, Any], moved: dict[str, Any]) -> str:
     )
     return f"""## More shards
 
-{GROWTH_DOCUMENTS:,} documents with a hashed key start on one shard, and each step moves half of the
+{documents:,} documents with a hashed key start on one shard, and each step moves half of the
 data to new shards. If every server has its own core, the busiest one limits the cluster. A *gain*
-is that shard's CPU time for a request with one shard, over its time with {most}. The chart shows
-the geometric mean of the first six rows, with and without the orphans that donors keep for an hour.
+is that shard's CPU time for a request with one shard, over its time with {most}. It is also
+measured with the orphans that donors keep for an hour.
 The last two columns are the CPU time for a request on the *router*, the server that forwards it
 to the shards and merges their results. MongoDB's router is `mongos`.
 
@@ -295,12 +259,6 @@ to the shards and merges their results. MongoDB's router is `mongos`.
 **Routers.** A router also uses one core. To keep the shards busy with requests by shard key, run
 {find:.1f} routers for each shard if they are reads, and {update:.1f} if they are updates.
 Aggregations need far fewer.
-
-**What does not scale.** A small query without the shard key, like the last two, reaches every
-shard. A join with an unsharded collection loads that collection's shard. A join on a shard key
-spreads over the shards if a `$group` follows; any other loads the router. Ordered inserts on a
-hashed key take a round trip for each run of documents on one shard; use `ordered=False`. Inserts
-with an ascending ranged key all go to the last chunk.
 
 ## Loading and moving
 
@@ -311,7 +269,7 @@ that finds and updates by shard key.
 """
 
 
-def _page(results: dict[str, Any]) -> str:
+def report(results: dict[str, Any], documents: int) -> str:
     routed = _table(
         ["operation", "routed", "direct", "ratio", "router's CPU", "shard's CPU"],
         [
@@ -340,13 +298,10 @@ def _page(results: dict[str, Any]) -> str:
     )
     return f"""# Scaling
 
-![Gain by number of shards](../pictures/scale-gain.svg)
-
 These are CPU measurements on one machine with {results["cores"]} cores, not the throughput of a
-real cluster. `make bench-scale` generates this page, here with PSDB {results["psdbVersion"]} and
-MongoDB 7.0. Compare figures only within a table.
+real cluster.
 
-{_growth_sections(results["settled"], results["moved"])}
+{_growth_sections(results["settled"], results["moved"], documents)}
 ## Routing overhead
 
 One client sends sequential requests to one shard, through the router and directly.
@@ -359,30 +314,16 @@ The cluster has two shards. The last column is the first `find` after a migratio
 router refresh its routing table.
 
 {chunks}
-
-![Latency by number of chunks](../pictures/scale-chunks.svg)
 """
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--page", action="store_true", help="only write the page from the results")
-    parser.add_argument(
-        "--quick",
-        action="store_true",
-        help="short smoke test that prints its results and writes nothing",
+    parser.add_argument("--quick", action="store_true", help="use small sizes, as a smoke test")
+    chunks, documents, shards = (
+        (1000, 10_000, 2) if parser.parse_args().quick else (10_000, GROWTH_DOCUMENTS, 8)
     )
-    options = parser.parse_args()
-    path = ROOT / "bench/results/scale.json"
-    if options.quick:
-        results = measure((1, 100, 1000), 10_000, 2)
-        _page(results)
-        print(json.dumps(results, indent=1))
-        return
-    if not options.page:
-        results = measure((1, 100, 10_000), GROWTH_DOCUMENTS, 8)
-        path.write_text(json.dumps(results | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n")
-    write_page(json.loads(path.read_text()))
+    print(report(measure((1, 100, chunks), documents, shards), documents))
 
 
 def measure(chunks: tuple[int, ...], documents: int, shards: int) -> dict[str, Any]:

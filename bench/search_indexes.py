@@ -1,18 +1,16 @@
 """Search index benchmark: memory, the costs of queries and writes, restarts, and growth.
 
-    .venv/bin/python bench/search_indexes.py [--documents 50000] [--runs 3] [--growth] [--publish]
+    .venv/bin/python bench/search_indexes.py [--documents 50000] [--runs 3] [--growth]
 
 Every ratio is that of two measurements from the same run, through PyMongo and `psdb up`. Times
 are the CPU time of the server's event loop, except for restarts, which are elapsed time. The texts
 have 8 to 24 invented words from a Zipf distribution. `--growth` builds each index again with ten
-times the documents. Other options, such as `--cacheSizeMB=64`, go to the server. `--publish` writes
-the medians of the runs to `bench/results/search_indexes.json`.
+times the documents. Other options, such as `--cacheSizeMB=64`, go to the server.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
 import random
 import statistics
 import sys
@@ -225,7 +223,6 @@ def main() -> None:
     parser.add_argument("--documents", type=int, default=50_000)
     parser.add_argument("--kinds", nargs="+", choices=INDEXES, default=list(INDEXES))
     parser.add_argument("--growth", action="store_true")
-    parser.add_argument("--publish", action="store_true")
     parser.add_argument("--runs", type=int, default=1)
     args, SERVER_OPTIONS[:] = parser.parse_known_args()
     found: dict[str, Any] = {"documents": args.documents}
@@ -234,10 +231,6 @@ def main() -> None:
         medians = {name: statistics.median(run[name] for run in runs) for name in runs[0]}
         found[kind] = {name: round(value, 2) for name, value in medians.items()}
         print(kind, found[kind], flush=True)
-    if args.publish:
-        path = Path(__file__).parent / "results/search_indexes.json"
-        others = json.loads(path.read_text(encoding="utf-8")) if path.exists() else {}
-        path.write_text(json.dumps(others | found, indent=1) + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":

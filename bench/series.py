@@ -1,16 +1,14 @@
 """The server CPU time for a time series under a monitoring dashboard, beside MongoDB.
 
-    python bench/series.py [--mongod PATH] [--measurements 1000000] [--publish]
+    python bench/series.py [--mongod PATH] [--measurements 1000000]
 
 Both servers are one-member replica sets with equal caches. Each query runs after a restart, and
 then again. A measurement of every host arrives before each, and all answers are compared.
-`--publish` writes `bench/results/series.json`.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
 import math
 import random
 import time
@@ -28,9 +26,7 @@ from large import START, Server
 from pymongo.collection import Collection
 
 from psdb_base.documents.values import Document
-from psdb_base.version import PSDB_VERSION
 
-RESULTS = Path(__file__).parent / "results/series.json"
 HOSTS, INTERVAL = 100, timedelta(seconds=10)
 FIELDS = [f"m{n}" for n in range(10)]
 
@@ -122,7 +118,7 @@ def compare(servers: list[Server], steps: int) -> dict[str, dict[str, float]]:
         ratios[group][name] = round(ours / theirs, 2)
         print(f"{group:9}{name:40}{ours:9.3f}{theirs:9.3f}{ours / theirs:7.1f}", flush=True)
 
-    def measure(group: str, name: str, work: Callable[[Collection[Any]], object]) -> None:
+    def run(group: str, name: str, work: Callable[[Collection[Any]], object]) -> None:
         for server in servers:
             server.cpu = {name: FLOOR_SECONDS}
             server.measure(name, partial(work, server.client.bench.cpu))
@@ -132,7 +128,7 @@ def compare(servers: list[Server], steps: int) -> dict[str, dict[str, float]]:
     raws = [bson.encode(each) for _ in range(steps) for each in next(source)]
     for server in servers:
         server.client.bench.create_collection("cpu", timeseries=options)
-    measure("Other", "Load", lambda c: load(c, raws))
+    run("Other", "Load", lambda c: load(c, raws))
     report("Other", "Disk space", *(disk_bytes(server) / 2**20 for server in servers))
     for server in servers:
         restart(server)
@@ -142,29 +138,29 @@ def compare(servers: list[Server], steps: int) -> dict[str, dict[str, float]]:
             arrived, answers = next(source), list[Any]()
             for server in servers:
                 server.client.bench.cpu.insert_many(arrived)
-            measure(group, name, partial(aggregate, pipeline, answers))
+            run(group, name, partial(aggregate, pipeline, answers))
             for ours, theirs in zip(*answers, strict=True):
                 if not (math.isclose(ours, theirs) if type(ours) is float else ours == theirs):
                     raise SystemExit(f"{name}: PSDB returned {ours}, and MongoDB {theirs}")
         print(f"{group}: geometric mean {geometric_mean(ratios[group].values()):.2f}")
-    measure("Other", "Two TTL passes with nothing to expire", expire_nothing)
-    measure("Other", "Delete one host", lambda c: c.delete_many({"source.host": "host11"}))
+    run("Other", "Two TTL passes with nothing to expire", expire_nothing)
+    run("Other", "Delete one host", lambda c: c.delete_many({"source.host": "host11"}))
     return ratios
+
+
+def measure(mongod: Path, count: int) -> dict[str, dict[str, float]]:
+    with server_pair(mongod, cache_mb=1024) as servers:
+        return compare(servers, count // HOSTS)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--mongod", type=Path, help="default: as for bench/versus.py")
-    scope = parser.add_mutually_exclusive_group()
-    scope.add_argument("--measurements", type=int, default=1_000_000)
-    scope.add_argument("--publish", action="store_true")
+    parser.add_argument("--measurements", type=int, default=1_000_000)
     options = parser.parse_args()
     if options.measurements < HOSTS:
         parser.error(f"--measurements must be at least {HOSTS}")
-    with server_pair(options.mongod or deployments.find_mongod(), cache_mb=1024) as servers:
-        ratios = compare(servers, options.measurements // HOSTS)
-    if options.publish:
-        RESULTS.write_text(json.dumps(ratios | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n")
+    measure(options.mongod or deployments.find_mongod(), options.measurements)
 
 
 if __name__ == "__main__":

@@ -65,4 +65,4 @@ def measure(sides: list[pairs.Side]) -> dict[str, list[float]]:
 
 
 if __name__ == "__main__":
-    pairs.record(__doc__, "small_changes", measure)
+    pairs.print_rows(__doc__, measure)

@@ -4,13 +4,11 @@
 
 Both queries return the ten best documents with their scores, through PyMongo and `psdb up`. The
 texts have 8 to 16 words from a Zipf distribution.
-`--publish` writes `bench/results/text_search.json`.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
 import random
 import statistics
 import sys
@@ -101,7 +99,6 @@ def compare(server: Server, collection: Collection[Any], kind: str) -> dict[str,
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--texts", type=int, default=100_000)
-    parser.add_argument("--publish", action="store_true")
     args = parser.parse_args()
     found: dict[str, Any] = {"texts": args.texts}
     with (
@@ -116,9 +113,6 @@ def main() -> None:
             )
             found[name] = {figure: round(value, 2) for figure, value in figures.items()}
             print(name, found[name], flush=True)
-    if args.publish:
-        text = json.dumps(found, indent=1) + "\n"
-        (Path(__file__).parent / "results/text_search.json").write_text(text, encoding="utf-8")
 
 
 if __name__ == "__main__":

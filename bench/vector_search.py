@@ -3,13 +3,12 @@
     .venv/bin/python bench/vector_search.py [--vectors 100000] [--dimensions 384] [--arrays]
 
 Queries go through PyMongo to `psdb up`, and take turns with a matrix product and a partial sort in
-this process. `--publish` writes `bench/results/vector_search.json`.
+this process.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
 import statistics
 import sys
 import tempfile
@@ -134,23 +133,17 @@ def main() -> None:
     parser.add_argument("--vectors", type=int, default=100_000)
     parser.add_argument("--dimensions", type=int, default=384)
     parser.add_argument("--arrays", action="store_true", help="store arrays, not binary vectors")
-    parser.add_argument("--publish", action="store_true")
     args = parser.parse_args()
     matrix = np.random.default_rng(1).standard_normal((args.vectors, args.dimensions), np.float32)
     matrix /= np.linalg.norm(matrix, axis=1, keepdims=True)
-    found = {"shape": matrix.shape, "arrays": args.arrays, "matrix_mb": matrix.nbytes / 1e6}
-    print(found)
+    print(f"The matrix has {matrix.nbytes / 1e6:.0f} MB.")
     with (
         tempfile.TemporaryDirectory() as directory,
         Server.up(Path(directory, "data")) as server,
         MongoClient(server.uri) as client,
     ):
         load(client.bench.vectors, matrix, arrays=args.arrays)
-        found["indexes"] = measure(server, client.bench.vectors, matrix)
-    if args.publish:
-        (Path(__file__).parent / "results/vector_search.json").write_text(
-            json.dumps(found, indent=1) + "\n"
-        )
+        measure(server, client.bench.vectors, matrix)
 
 
 if __name__ == "__main__":

@@ -50,22 +50,32 @@ def cost(program: Path, server: Server, workload: str, threads: int) -> float:
     return server.cpu.pop(workload)
 
 
+def compare(
+    program: Path, mongod: Path, rounds: int, thread_counts: tuple[int, ...] = (1, 16)
+) -> dict[str, dict[str, float]]:
+    """Print and return PSDB's CPU time over MongoDB's, by number of threads and workload."""
+    ratios: dict[str, dict[str, float]] = {str(threads): {} for threads in thread_counts}
+    with server_pair(mongod) as servers:
+        for workload in SHARES:
+            for threads in thread_counts:
+                pairs = [
+                    [cost(program, server, workload, threads) for server in servers]
+                    for _ in range(rounds)
+                ]
+                ratio = statistics.median(ours / theirs for ours, theirs in pairs)
+                micros = statistics.median(ours for ours, _ in pairs) * 1e6 / OPERATIONS
+                print(f"{workload}, {threads:2} threads: {ratio:.2f} ({micros:.0f} µs)", flush=True)
+                ratios[str(threads)][workload] = ratio
+    return ratios
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", type=Path)
     parser.add_argument("--mongod", type=Path, help="default: as for bench/versus.py")
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
-    with server_pair(options.mongod or deployments.find_mongod()) as servers:
-        for workload in SHARES:
-            for threads in 1, 16:
-                pairs = [
-                    [cost(options.program, server, workload, threads) for server in servers]
-                    for _ in range(options.rounds)
-                ]
-                ratio = statistics.median(ours / theirs for ours, theirs in pairs)
-                micros = statistics.median(ours for ours, _ in pairs) * 1e6 / OPERATIONS
-                print(f"{workload}, {threads:2} threads: {ratio:.2f} ({micros:.0f} µs)", flush=True)
+    compare(options.program, options.mongod or deployments.find_mongod(), options.rounds)
 
 
 if __name__ == "__main__":

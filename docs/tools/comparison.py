@@ -1,14 +1,14 @@
-"""The comparison with MongoDB in the manual and the README, from `bench/results/versus.json`."""
+"""The comparison with MongoDB in the manual, from `bench/results/versus.json`."""
 
 from __future__ import annotations
 
 import math
 import statistics
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from html import escape
 from typing import Any, Final
 
-from markup import table
+from markup import number, table
 
 Results = Mapping[str, Any]
 
@@ -22,16 +22,6 @@ GROUPS: Final = {
     "Large documents": ("large documents", "ratio"),
 }
 """The group of rows and the field behind each summary figure."""
-SUMMARY_ROWS: Final = {
-    "Single requests": "Find, insert or update a few documents",
-    "Requests with settings": "The same with validators, timeouts or majority reads",
-    "Test setup": "Set up and clean up a test",
-    "Bulk writes": "Write or index thousands of documents",
-    "Analytics, first run": "Group, join or sort a collection, the first time",
-    "Analytics, repeated": "The same report again",
-    "Large documents": "Process very large documents",
-}
-"""The groups as the README names them, for a reader who has not seen the benchmark."""
 TOPOLOGIES: Final = {"single": "One member", "replicated": "Three members", "sharded": "Two shards"}
 SERVERS: Final = {"psdb": "PSDB", "mongodb": "MongoDB"}
 
@@ -53,35 +43,13 @@ def _ratio(value: float) -> str:
     return f"{value:.2f}" if value < 2 else f"{value:.1f}"
 
 
-def _milliseconds(value: float | None) -> str:
-    if value is None:
-        return ""
-    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
-
-
-def summary(results: Results, others: dict[str, dict[str, float]]) -> list[str]:
-    """Return the summary's method and table. `others` has further rows for one server."""
-    runs = {run["topology"]: run for run in results["runs"]}
-    single, sharded = runs["single"], runs["sharded"]
-    method = (
-        f"Each figure is PSDB's time divided by that of MongoDB {results['mongodb']}, so below 1 "
-        "is faster, for the same PyMongo calls on two cores, without authentication and with every "
-        "write flushed:"
-    )
+def summary(runs: Sequence[Results]) -> str:
+    """Return the geometric mean and the range of each group of workloads, for each topology."""
     rows = [
-        [name, *(_spread(_ratios(run)[title]) for run in (single, sharded))]
-        for title, name in SUMMARY_ROWS.items()
-        if title in _ratios(single)
+        ["Orders; rounds", *(f"{run['documents']:,}; {run['rounds']}" for run in runs)],
+        *([title, *(_spread(_ratios(run)[title]) for run in runs)] for title in _ratios(runs[0])),
     ]
-    if "order_entry" in single:
-        rows.append(["Transactions from four clients at once", *map(_slowdown, (single, sharded))])
-    rows += [[name, _spread(ratios), "not measured"] for name, ratios in others.items()]
-    heading = (
-        "Work: geometric mean (best to worst case)",
-        f"One server, {single['documents']:,} documents",
-        f"Sharded cluster, two shards, {sharded['documents']:,} documents",
-    )
-    return [method, table(heading, rows)]
+    return table(("Work", *(TOPOLOGIES[run["topology"]] for run in runs)), rows)
 
 
 def _spread(ratios: Mapping[str, float]) -> str:
@@ -89,153 +57,43 @@ def _spread(ratios: Mapping[str, float]) -> str:
     return f"**{_ratio(_mean(ratios))}** ({_ratio(best)} to {_ratio(worst)})"
 
 
-def _slowdown(run: Results) -> str:
-    ours, theirs = (run["order_entry"][server]["transactions_per_second"] for server in SERVERS)
-    return f"**{_ratio(theirs / ours)}**"
-
-
-def sections(results: Results) -> list[str]:
-    """Return the performance page's sections on MongoDB."""
-    runs = results["runs"]
-    method = (
-        "`make bench` starts PSDB and a release build of MongoDB "
-        f"{results['mongodb']}, runs the same work on both through PyMongo, and checks that the "
-        "results are equal. Both flush every write on a majority of members. The servers take "
-        f"turns, and 100 documents change between rounds. Times are the median of "
-        f"{runs[0]['rounds']} rounds; the first run, which precedes them, is reported separately. "
-        "A ratio is PSDB's time over MongoDB's, so lower is better. `make bench ARGS=--publish` "
-        "measures the figures in this section."
-    )
-    return [
-        "## Compared with MongoDB",
-        method,
-        "![PSDB's time divided by MongoDB's, for each workload](../pictures/versus.svg)",
-        *_workloads(runs[0]),
-        *_order_entry([run for run in runs if "order_entry" in run]),
-        *_large(results.get("large")),
-        *_topologies(runs),
-        *_throughput([run for run in runs if "throughput" in run]),
-        *_resources([run for run in runs if "start_seconds" in run]),
-    ]
-
-
-def _workloads(run: Results) -> list[str]:
+def requests(runs: Sequence[Results]) -> str:
     rows = [
-        [
-            f"{row['group']}: `{row['name']}`",
-            _milliseconds(row["psdb_ms"]),
-            _milliseconds(row["mongodb_ms"]),
-            *(
-                f"{row[field]:.2f}" if field in row else ""
-                for field in ("ratio", "first_ratio", "cpu_ratio")
-            ),
-        ]
-        for row in run["rows"]
-        if row["group"] != "settings"
+        [f"`{row['name']}`", number(row["psdb_ms"]), number(row["mongodb_ms"])]
+        for row in runs[0]["rows"]
+        if row["group"] in {"requests", "test setup", "bulk"}
     ]
-    method = (
-        f"Both servers are one-member replica sets with {run['documents']:,} orders. The last "
-        "column compares the CPU time of the server processes. `bench/workloads.py` has the "
-        "documents and the queries, and the chart has the requests with settings."
-    )
-    heading = ("Work", "PSDB, ms", "MongoDB, ms", "Ratio", "First run", "Server CPU")
-    return ["### Workloads", method, table(heading, rows)]
+    return table(("Work", "PSDB, ms", "MongoDB, ms"), rows)
 
 
-def _order_entry(runs: list[Results]) -> list[str]:
-    if not runs:
-        return []
+def _by_deployment(
+    runs: Sequence[Results], heading: Sequence[str], cells: Callable[[Results, str], Iterable[str]]
+) -> str:
     rows = [
-        [
-            f"{TOPOLOGIES[run['topology']]}, {SERVERS[server]}",
-            f"{figures['transactions_per_second']:,.0f}",
-            *(_milliseconds(figures[key]) for key in ("median_ms", "p99_ms", "server_cpu_ms")),
-        ]
-        for run in runs
-        for server, figures in run["order_entry"].items()
-    ]
-    method = (
-        "Four client processes place orders, take payments and ship, in transactions of two to "
-        "fifteen requests (`bench/order_entry.py`). They share the machine's cores with the "
-        "servers. The times are per transaction."
-    )
-    heading = ("Deployment", "Per second", "Median, ms", "99th percentile, ms", "Server CPU, ms")
-    return ["### Transactions", method, table(heading, rows)]
-
-
-def _large(run: Results | None) -> list[str]:
-    if run is None:
-        return []
-    rows = []
-    for title, ratios in _ratios(run).items():
-        worst = max(ratios, key=ratios.__getitem__)
-        rows.append([title, _ratio(_mean(ratios)), f"`{worst}`: {_ratio(ratios[worst])}"])
-    memory = run["final_mib"]
-    method = (
-        f"`make bench ARGS=--publish-large` runs the analytics on {run['documents']:,} orders and "
-        f"repeats them once. Afterward PSDB uses {memory['psdb']:,.0f} MiB of memory, and MongoDB "
-        f"{memory['mongodb']:,.0f} MiB. This run used PSDB {run['psdbVersion']}."
-    )
-    return ["### A large collection", method, table(("Workloads", "Geometric mean", "Worst"), rows)]
-
-
-def _topologies(runs: list[Results]) -> list[str]:
-    ratios = [_ratios(run) for run in runs]
-    rows = [
-        ["Documents", *(f"{run['documents']:,}" for run in runs)],
-        ["Rounds", *(str(run["rounds"]) for run in runs)],
-        *([title, *(_ratio(_mean(each[title])) for each in ratios)] for title in ratios[0]),
-    ]
-    method = (
-        "These are the geometric means of the ratios. In a sharded cluster, each shard has one "
-        "member, the orders are sharded by hashed `_id`, and the other collections are unsharded. "
-        "The change stream is left out there, because MongoDB waits up to ten seconds for its idle "
-        "shards."
-    )
-    heading = ("", *(TOPOLOGIES[run["topology"]] for run in runs))
-    return ["### Topologies", method, table(heading, rows)]
-
-
-def _throughput(runs: list[Results]) -> list[str]:
-    if not runs:
-        return []
-    rows = [
-        [
-            f"{TOPOLOGIES[run['topology']]}, {SERVERS[server]}",
-            f"{figures['operations_per_second']:,.0f}",
-            _milliseconds(figures["median_ms"]),
-            _milliseconds(figures["p99_ms"]),
-        ]
-        for run in runs
-        for server, figures in run["throughput"].items()
-    ]
-    method = (
-        f"{runs[0]['clients']} client processes alternate `find_one` by `_id` and `insert_one`. "
-        "They share the machine's cores with the servers."
-    )
-    heading = ("Deployment", "Operations per second", "Median, ms", "99th percentile, ms")
-    return ["### Throughput", method, table(heading, rows)]
-
-
-def _resources(runs: list[Results]) -> list[str]:
-    if not runs:
-        return []
-    rows = [
-        [
-            f"{TOPOLOGIES[run['topology']]}, {name}",
-            f"{run['start_seconds'][server]:.1f} s",
-            f"{run['idle_mib'][server]:,.0f} MiB",
-            f"{run['final_mib'][server]:,.0f} MiB",
-        ]
+        [f"{TOPOLOGIES[run['topology']]}, {name}", *cells(run, server)]
         for run in runs
         for server, name in SERVERS.items()
     ]
-    method = (
-        "Startup lasts until a new deployment accepts writes. Memory is the resident size of all "
-        "its processes."
-    )
-    heading = ("Deployment", "Startup", "Memory when empty", "Memory after the workloads")
-    return ["## Memory and startup time", method, table(heading, rows)]
+    return table(("Deployment", *heading), rows)
+
+
+def concurrency(runs: Sequence[Results]) -> str:
+    def cells(run: Results, server: str) -> Iterable[str]:
+        requests, orders = run["throughput"][server], run["order_entry"][server]
+        rates = requests["operations_per_second"], orders["transactions_per_second"]
+        return map(number, (rates[0], requests["p99_ms"], rates[1], orders["p99_ms"]))
+
+    slowest = "99th percentile, ms"
+    heading = ("Requests per second", slowest, "Transactions per second", slowest)
+    return _by_deployment(runs, heading, cells)
+
+
+def resources(runs: Sequence[Results]) -> str:
+    def cells(run: Results, server: str) -> Iterable[str]:
+        sizes = run["idle_mib"][server], run["final_mib"][server]
+        return [f"{run['start_seconds'][server]:.1f}", *map(number, sizes)]
+
+    return _by_deployment(runs, ("Startup, s", "Empty, MiB", "After the workloads, MiB"), cells)
 
 
 _WIDTH: Final = 720
@@ -247,9 +105,9 @@ _FASTER: Final = "#2b6cb0"
 _SLOWER: Final = "#c05621"
 
 
-def chart(results: Results) -> str:
+def chart(runs: Sequence[Results]) -> str:
     """Draw each workload's ratio as a dot on a logarithmic axis, with a bar at each mean."""
-    groups = _ratios(results["runs"][0])
+    groups = _ratios(runs[0])
     exponents = [math.log2(ratio) for ratios in groups.values() for ratio in ratios.values()]
     low, high = math.floor(min(-1, *exponents)), math.ceil(max(1, *exponents))
     bottom = _TOP + _ROW * len(groups)
@@ -271,8 +129,8 @@ def chart(results: Results) -> str:
         label = f"1/{2**-exponent}" if exponent < 0 else 2**exponent
         parts.append(f'<path d="M{at} {_TOP}V{bottom}" stroke="{color}"/>')
         parts.append(f'<text x="{at}" y="{bottom + 16}" text-anchor="middle">{label}</text>')
-    for number, (title, ratios) in enumerate(groups.items()):
-        y = _TOP + _ROW * number + _ROW // 2
+    for place, (title, ratios) in enumerate(groups.items()):
+        y = _TOP + _ROW * place + _ROW // 2
         parts.append(f'<text x="10" y="{y + 4}">{title}</text>')
         parts += [
             f'<circle cx="{x(ratio)}" cy="{y}" r="5" fill="{_FASTER if ratio < 1 else _SLOWER}"'

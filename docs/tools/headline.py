@@ -7,7 +7,7 @@ from statistics import geometric_mean
 from typing import Final
 
 from markup import join, table
-from performance import ROOT, SUMMARY, read
+from performance import ROOT, read
 
 _METHOD: Final = (
     "Other projects wrote the work in the first five rows. A ratio is PSDB's figure over that of "
@@ -18,8 +18,7 @@ _METHOD: Final = (
 
 def figures() -> str:
     rows = [_server_tests(), _driver_tests(), _clickbench(), _ycsb(), _tpcc(), _loads()]
-    details = "[Performance](docs/reference/performance.md) has those figures."
-    return join([_METHOD, table(("Work", "Result"), rows), f"{SUMMARY} {details}"])
+    return join([_METHOD, table(("Work", "Result"), rows)])
 
 
 def _section(page: str, title: str) -> str:
@@ -56,7 +55,7 @@ def _driver_tests() -> list[str]:
 
 
 def _clickbench() -> list[str]:
-    results = read("clickbench")
+    results = read("clickbench")["figures"]
     kinds = results["Without indexes"], results["With indexes"]
     means = [geometric_mean(ratios) for runs in kinds for ratios in runs.values()]
     return [
@@ -66,21 +65,20 @@ def _clickbench() -> list[str]:
 
 
 def _ycsb() -> list[str]:
-    text = _section("bench/README.md", "YCSB")
-    ratios = sorted(re.findall(r"\| (\d+\.\d+)", text), key=float)
-    result = f"{ratios[0]} to {ratios[-1]} times the CPU time"
-    return ["[YCSB](bench/README.md#ycsb) A, B, E and F", result]
+    ratios = [ratio for row in read("ycsb")["figures"].values() for ratio in row.values()]
+    result = f"{min(ratios):.2f} to {max(ratios):.2f} times the CPU time"
+    return ["[YCSB](docs/reference/performance.md#ycsb) A, B, E and F", result]
 
 
 def _tpcc() -> list[str]:
-    text = _section("bench/README.md", "TPC-C")
-    orders, cpu = re.findall(r"\| (\d+\.\d+ to \d+\.\d+) \|", text)
+    rows = read("tpcc")["figures"]["ranges"].values()
+    orders, cpu = (f"{low:.2f} to {high:.2f}" for *_, (low, high) in rows)
     result = f"{orders} times the orders per second, at {cpu} times the CPU time for each"
-    return ["[TPC-C](bench/README.md#tpc-c), five runs", result]
+    return ["[TPC-C](docs/reference/performance.md#tpc-c)", result]
 
 
 def _loads() -> list[str]:
-    results = read("documents")
+    results = read("documents")["figures"]
     ratios = results["Load"].values()
     return [
         "[Bulk loads](docs/reference/performance.md#kinds-of-document) of six kinds of document",

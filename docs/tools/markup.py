@@ -28,6 +28,11 @@ def table(heading: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join(lines)
 
 
+def number(value: float) -> str:
+    """Format a measurement with three significant digits, or as a whole number if it is larger."""
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
 def with_figures(page: str, figures: str) -> str:
     """Return a page with the text between `BEGIN` and `END` replaced."""
     head, begin, rest = page.partition(BEGIN)

@@ -89,21 +89,17 @@ def test_only_the_metrics_of_the_readme_are_replaced() -> None:
 
 def test_the_comparison_shows_losses_and_every_topology() -> None:
     comparison = importlib.import_module("comparison")
-    sides = {"psdb": 1.0, "mongodb": 2.0}
-    rates = {"operations_per_second": 4321.0, "median_ms": 1.0, "p99_ms": 9.0}
     rows = [
-        {"group": "bulk", "name": name, "psdb_ms": ratio, "mongodb_ms": 1.0, "ratio": ratio}
+        {"group": "bulk", "name": name, "ratio": ratio}
         for name, ratio in (("win", 0.125), ("loss", 2.0))
     ]
-    run = {"documents": 10, "rounds": 3, "rows": rows, "clients": 16}
-    run |= {"start_seconds": sides, "idle_mib": sides, "final_mib": sides}
-    run |= {"throughput": dict.fromkeys(sides, rates)}
+    run = {"documents": 10, "rounds": 3, "rows": rows}
     runs = [run | {"topology": topology} for topology in comparison.TOPOLOGIES]
-    results = {"mongodb": "7.0.34", "runs": runs}
-    summary = comparison.summary(results, {"Large data": {"Restart": 2.0}})[-1]
-    assert "documents | **0.50** (0.12 to 2.0) | **0.50** (0.12 to 2.0) |" in summary
-    assert "| **2.0** (2.0 to 2.0) | not measured |" in summary
-    page = "\n".join(comparison.sections(results))
-    assert "| Bulk writes | 0.50 | 0.50 | 0.50 |" in page
-    assert "| Two shards, MongoDB | 4,321 | 1 | 9 |" in page
-    assert comparison.chart(results).count("<circle") == 2
+    assert "| Bulk writes |" + " **0.50** (0.12 to 2.0) |" * 3 in comparison.summary(runs)
+    assert comparison.chart(runs).count("<circle") == 2
+
+
+def test_one_command_measures_every_table(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(ROOT / "bench")
+    measurements = importlib.import_module("figures").MEASUREMENTS
+    assert {name for name, _ in generate.performance.TABLES.values()} == measurements.keys()
