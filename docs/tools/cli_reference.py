@@ -24,6 +24,7 @@ SHARED_SECTIONS: Final = {
     "Server options": SERVERS,
     "Storage options": ("up", "shardsvr", "configsvr"),
     "Connection options": CLIENTS,
+    "Transfer options": ("export", "import"),
 }
 """Options that all commands of a group have in common are listed once, under these headings."""
 

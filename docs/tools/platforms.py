@@ -124,6 +124,8 @@ def main() -> int:
         for columns, minors in groupby(gaps, gaps.__getitem__):
             first, *others = minors
             versions = f"3.{first} to 3.{others[-1]}" if others else f"3.{first}"
+            if not any(columns):
+                continue
             cells = [", ".join(f"`{one}`" for one in sorted(column)) for column in columns]
             table += f"| {' | '.join([name, versions, *cells])} |\n"
             problems += [f"{one} blocks {name}, Python {versions}\n" for one in columns[1] - _CORE]
