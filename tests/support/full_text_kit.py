@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator
-from itertools import islice
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from types import FrameType
 from typing import Any
 
 from psdb_base.encoding import bson_codec
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.fulltext.definition import parse_definition
 from psdb_query.search.fulltext.query import parse_query
 from psdb_query.search.model import Scope
-from psdb_query.search.slices import finished
 
 Doc = dict[str, Any]
 
 SMALL_THRESHOLDS = {
-    "psdb_base.scheduling.pausing.PAUSE_STEPS": 100,
     "psdb_query.search.fulltext.matching.phrases._FEW_DOCUMENTS": 1,
     "psdb_query.search.fulltext.results.sorting._BLOCK_MIN": 2,
     "psdb_query.search.segments.builders._RUN_BYTES": 600,
@@ -27,15 +28,27 @@ SMALL_THRESHOLDS = {
     "psdb_query.search.segments.terms._COMPARED_TERMS": 5,
     "psdb_query.search.segments.terms._MERGED_TERMS": 4,
     "psdb_query.search.segments.terms._SAMPLE_STRIDE": 3,
-    "psdb_query.search.segments.contents._MEASURE_STEPS": 40,
+    "psdb_query.search.segments.contents._MEASURE_BYTES": 300,
     "psdb_query.search.slices.BATCH": 7,
     "psdb_query.search.vector.scan._EXACT_ELEMENTS": 1,
     "psdb_query.search.vector.scan._BLOCK_ROWS": 20,
 }
-"""With these, a few documents fill several pages, runs and segments, and every search pauses."""
+"""With these, a few documents fill several pages, runs and segments."""
 
 
-finish = finished
+@contextmanager
+def at_pause_points(action: Callable[[], object]) -> Iterator[None]:
+    """Do what another task might do at every call of `pace` in the block, except in `action`."""
+
+    def observe(frame: FrameType, event: str, _: object) -> None:
+        if event == "call" and frame.f_code is pace.__code__:
+            action()
+
+    sys.setprofile(observe)
+    try:
+        yield
+    finally:
+        sys.setprofile(None)
 
 
 def text(query: Any, path: Any = "t", **options: Any) -> Doc:
@@ -57,14 +70,18 @@ class Stored:
         self.raw = bson_codec.encode(document)
 
 
-def settle(contents: Any, changes: dict[int, Doc | None]) -> Generator[None, None, None]:
+def publish(contents: Any, changes: dict[int, Doc | None]) -> None:
+    remaining = {key: None if one is None else Stored(one) for key, one in changes.items()}
+    while remaining:
+        remaining = contents.apply(remaining)
+    contents.publish()
+
+
+def settle(contents: Any, changes: dict[int, Doc | None]) -> None:
     """Apply changes, publish them and merge segments, as the server's tasks do."""
-    yield from contents.apply(
-        {key: None if document is None else Stored(document) for key, document in changes.items()}
-    )
-    yield from contents.publish()
-    while (yield from contents.merge()):
-        yield
+    publish(contents, changes)
+    while contents.merge():
+        pass
 
 
 class Index:
@@ -75,7 +92,6 @@ class Index:
         self.contents = parsed.create_contents()
         self.documents: dict[int, Doc] = {}
         self._changes: dict[int, Doc | None] = {}
-        self._work: Iterator[None] = iter(())
         for key, document in enumerate(documents):
             self.put(key, {"t": document} if type(document) is str else document)
 
@@ -87,17 +103,14 @@ class Index:
         self.documents.pop(key, None)
         self._changes[key] = None
 
-    def advance(self, steps: int | None = None) -> int:
-        """Take some steps toward indexing all changes, by default all; return their number."""
-        taken = sum(1 for _ in islice(self._work, steps))
-        if taken != steps:
-            self._work, self._changes = settle(self.contents, self._changes), {}
-            taken += sum(1 for _ in islice(self._work, steps and steps - taken))
-        return taken
+    def advance(self) -> None:
+        """Index all changes."""
+        changes, self._changes = self._changes, {}
+        settle(self.contents, changes)
 
     def results(self, spec: Doc, **scope: Any) -> Any:
         self.advance()
-        return finish(parse_query(spec, "$search").search(self.contents, Scope(**scope)))
+        return parse_query(spec, "$search").search(self.contents, Scope(**scope))
 
     def scores(self, spec: Doc) -> dict[int, float]:
         return {hit.key: hit.score for hit in self.results(spec).hits()}
@@ -111,9 +124,9 @@ class Index:
     def rows(self, spec: Doc) -> list[tuple[Doc, Doc]]:
         """Return each output document with its metadata."""
         results = self.results(spec)
-        return [finish(results.present(hit, self.documents[hit.key])) for hit in results.hits()]
+        return [results.present(hit, self.documents[hit.key]) for hit in results.hits()]
 
     def meta(self, spec: Doc) -> Doc:
         self.advance()
         query = parse_query(spec, "$searchMeta")
-        return query.combine([finish(finish(query.search(self.contents, Scope())).summary())])
+        return query.combine([query.search(self.contents, Scope()).summary()])

@@ -126,7 +126,7 @@ _BY_MODULE = {
     "psdb_query.search.segments.columns": {"VECTOR_PAGE_BYTES": SIZES, "_PLACED_TERMS": FEW},
     "psdb_query.search.segments.contents": {
         "SEGMENT_BYTES": (600, 20_000),
-        "_MEASURE_STEPS": STEPS,
+        "_MEASURE_BYTES": SIZES,
         "_MERGED_SEGMENTS_MIN": (2, 3),
         "_SMALL_SEGMENT_BYTES": SIZES,
     },

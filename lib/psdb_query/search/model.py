@@ -1,14 +1,14 @@
 """The interfaces between the server and the two search engines, vector and full-text.
 
 An engine does no I/O. The server passes it each document under a key, the record id, and fetches
-the documents of the hits itself. A long search is a generator, so that the server can run other
-tasks at each `yield`. It reads a snapshot, which those tasks do not change.
+the documents of the hits itself. A long search pauses, as `psdb_base.scheduling.pausing` describes,
+and other tasks may then change the index. It reads a snapshot, which those tasks do not change.
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec import Struct
 
@@ -18,10 +18,6 @@ from psdb_base.errors import Code, MongoError
 if TYPE_CHECKING:
     from psdb_query.columnar.segments import Ints
     from psdb_query.search.segments.contents import SegmentedContents
-
-T = TypeVar("T")
-Steps: TypeAlias = Generator[None, None, T]
-"""A computation that yields after every few milliseconds of work, and returns its result."""
 
 
 def search_error(message: str) -> MongoError:
@@ -87,9 +83,7 @@ class Results(Protocol):
         """Yield the hits in result order."""
         ...
 
-    def present(
-        self, hit: Hit, document: Document
-    ) -> Steps[tuple[Document, dict[str, Any]] | None]:
+    def present(self, hit: Hit, document: Document) -> tuple[Document, dict[str, Any]] | None:
         """Return the output document of a hit, and its metadata by `$meta` keyword.
 
         `document` is the current version, which may be newer than the indexed one. It must not be
@@ -101,7 +95,7 @@ class Results(Protocol):
         """Return a key whose ascending order is the result order, across all shards."""
         ...
 
-    def summary(self) -> Steps[Document]:
+    def summary(self) -> Document:
         """Return this shard's counts and facets as BSON values, for `Query.combine`."""
         ...
 
@@ -114,7 +108,7 @@ class Query(Protocol):
         """The name of the index."""
         ...
 
-    def search(self, contents: Any, scope: Scope) -> Steps[Results]:
+    def search(self, contents: Any, scope: Scope) -> Results:
         """Search contents that were created by the same engine."""
         ...
 

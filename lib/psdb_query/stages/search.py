@@ -7,14 +7,12 @@ rest when the stage runs on an existing collection.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from contextlib import closing
 from functools import cached_property
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.dependencies import SEARCH_META, Dependencies
 from psdb_query.describe import type_name
 from psdb_query.numeric import clamp_to_long, is_number
@@ -24,7 +22,6 @@ from psdb_query.search.model import (
     Query,
     Results,
     SearchSource,
-    Steps,
     UnreadableIndexError,
     search_error,
 )
@@ -45,8 +42,6 @@ from psdb_query.stages.sources import ServerStage
 from psdb_query.stages.specs import read_object
 from psdb_query.stages.streaming.match import match_stage
 from psdb_query.stages.streaming.slicing import LimitStage
-
-T = TypeVar("T")
 
 PARTIAL: Final = "$willBeMerged"
 """The internal option of a shard's stage: `{summary: bool, synonyms?: {name: documents}}`."""
@@ -126,7 +121,7 @@ class SearchStage(Stage):
         collection = run.ports.search_source(self._database, self._collection)
         if collection is None:
             return empty(), run
-        results, summaries = await self._search(collection, run)
+        results, summaries = await self._search(collection)
         if results is not None and self._traced_ids() is not None:
             raise search_error('"explainOptions" can be specified only in explain mode')
         if self._partial is not None:
@@ -137,16 +132,14 @@ class SearchStage(Stage):
             run = run.binding({SEARCH_META: self.query.combine(summaries)})
         return (empty() if results is None else self._documents(collection, results, run)), run
 
-    async def _search(self, collection: SearchSource, run: Run) -> tuple[Results | None, Batch]:
+    async def _search(self, collection: SearchSource) -> tuple[Results | None, Batch]:
         """Return the results, or None without an index, and their summary if it is needed."""
         try:
-            return await self._search_once(collection, run)
+            return await self._search_once(collection)
         except UnreadableIndexError:  # the next attempt waits until the index is rebuilt
-            return await self._search_once(collection, run)
+            return await self._search_once(collection)
 
-    async def _search_once(
-        self, collection: SearchSource, run: Run
-    ) -> tuple[Results | None, Batch]:
+    async def _search_once(self, collection: SearchSource) -> tuple[Results | None, Batch]:
         query = self.query
         self._traced_ids()
         opened = await collection.open(
@@ -158,8 +151,8 @@ class SearchStage(Stage):
         )
         if opened is None:
             return None, []
-        results = await _complete(query.search(*opened), run)
-        return results, [await _complete(results.summary(), run)] if self.needs_summary else []
+        results = query.search(*opened)
+        return results, [results.summary()] if self.needs_summary else []
 
     async def _fetch(
         self, collection: SearchSource, results: Results, run: Run
@@ -171,7 +164,7 @@ class SearchStage(Stage):
             for hit, document in zip(batch, collection.fetch([h.key for h in batch]), strict=True):
                 if document is None:
                     continue
-                shown = await _complete(results.present(hit, document), run)
+                shown = results.present(hit, document)
                 if shown is not None:
                     meta = shown[1]
                     aliases = {_ALIASES[name]: meta[name] for name in meta if name in _ALIASES}
@@ -210,7 +203,7 @@ class SearchStage(Stage):
     async def explain(self, run: Run) -> Document:
         """Run the search, and return the stage with its index and the rank of traced documents."""
         collection = run.ports.search_source(self._database, self._collection)
-        results = None if collection is None else (await self._search(collection, run))[0]
+        results = None if collection is None else (await self._search(collection))[0]
         report: Document = {"index": self.query.index, "indexFound": results is not None}
         ids = self._traced_ids()
         if collection is not None and results is not None and ids is not None:
@@ -228,18 +221,6 @@ class SearchStage(Stage):
 
     def serialize(self) -> Document:
         return {self.name: self.spec}
-
-
-async def _complete(steps: Steps[T], run: Run) -> T:
-    """Run a computation to its end, and let other tasks run whenever it yields."""
-    with closing(steps):
-        while True:
-            try:
-                next(steps)
-            except StopIteration as end:
-                result: T = end.value
-                return result
-            await run.ports.yield_point(YIELD_DOCUMENTS)
 
 
 def _check_object(name: str, spec: Any) -> None:

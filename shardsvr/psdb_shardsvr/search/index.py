@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -22,14 +22,14 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import hosted_for_all, pausable, yield_point
 from psdb_query.describe import value_text
 from psdb_query.search.engines import import_queries, parse_definition
-from psdb_query.search.segments.contents import ExpansionError, SegmentedContents
+from psdb_query.search.segments.contents import Encoded, ExpansionError, SegmentedContents
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.search import backlog
 from psdb_shardsvr.search.backlog import Backlog, first_slice
 from psdb_shardsvr.search.environment import Environment, directory_name
 from psdb_shardsvr.search.files import IndexFiles
 from psdb_shardsvr.search.synonyms import SynonymSources
-from psdb_shardsvr.search.upkeep import Upkeep, complete, wait_for
+from psdb_shardsvr.search.upkeep import Upkeep, wait_for
 from psdb_store.files.derived import DerivedFileError
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
@@ -275,6 +275,7 @@ class SearchIndex:
         opened.upkeep.note_loaded(digest)
         return digest
 
+    @pausable
     async def _build(self, opened: _Opened, end_rid: int, op: Operation) -> None:
         collection = self._collection
         for rids in opened.contents.key_batches():
@@ -290,22 +291,27 @@ class SearchIndex:
             await opened.upkeep.step()
             message = f"Search Index Build: scanning collection: {done}/{total}"
             op.progress = {"msg": f"{message} {100 * done // total}%", "done": done, "total": total}
-        await complete(opened.contents.publish())
+        opened.contents.publish()
         await opened.upkeep.step()
 
+    @pausable
     async def _apply(self, opened: _Opened, changes: dict[int, Record | None]) -> None:
         self._indexing = changes
-        await complete(opened.contents.apply(changes), opened.upkeep.limit_memory)
+        remaining: Mapping[int, Encoded | None] = changes
+        while remaining:
+            remaining = opened.contents.apply(remaining)
+            await opened.upkeep.limit_memory()
         self._indexing = {}
         await yield_point(len(changes) // 8)
 
+    @pausable
     async def _apply_backlog(self, opened: _Opened) -> None:
         """Publish the changes that the oldest search waits for, or else all that are due."""
         self._environment.cache.ticks += 1
         target = self._awaited[0] if self._awaited else self._backlog.end()
         while self._backlog.taken < target:
             await self._apply(opened, self._backlog.take())
-        await complete(opened.contents.publish())
+        opened.contents.publish()
         self._published = self._backlog.taken
         while self._awaited and self._awaited[0] <= self._published:
             self._awaited.popleft()

@@ -3,37 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import closing, contextmanager, suppress
-from typing import Final, TypeVar
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
 
-from psdb_base.scheduling.pausing import pausable, yield_point
-from psdb_query.search.model import Steps
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.search.segments import contents as segments
 from psdb_query.search.segments.contents import SegmentedContents
 from psdb_shardsvr.search.environment import Environment
 from psdb_shardsvr.search.files import IndexFiles
 
-T = TypeVar("T")
-
 SPILL_BYTES: Final = 256 * 1024
 """A smaller segment stays in memory until it is saved, and a smaller index until shutdown."""
 _SAVE_SECONDS: Final = 10.0
-
-
-@pausable
-async def complete(steps: Steps[T], between: Callable[[], Awaitable[None]] | None = None) -> T:
-    """Run a computation to its end, and let other tasks run whenever it yields."""
-    with closing(steps):
-        while True:
-            try:
-                next(steps)
-            except StopIteration as end:
-                result: T = end.value
-                return result
-            if between is not None:
-                await between()
-            await yield_point()
 
 
 async def wait_for(event: asyncio.Event, seconds: float | None) -> None:
@@ -90,9 +72,10 @@ class Upkeep:
     def _is_small(self) -> bool:
         return not self._files.exist and self._contents.size_bytes < SPILL_BYTES
 
+    @pausable
     async def step(self) -> None:
         """Do all the work that is due."""
-        while await complete(self._contents.merge()):
+        while self._contents.merge():
             await self._spill()
         await self._spill()
         is_due = self._clock.monotonic() >= self._next_save

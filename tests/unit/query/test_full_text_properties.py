@@ -20,7 +20,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_query.search.fulltext.query import parse_query
 from psdb_query.search.model import Scope
-from support.full_text_kit import SMALL_THRESHOLDS, Doc, Index, finish, static, text
+from support.full_text_kit import SMALL_THRESHOLDS, Doc, Index, at_pause_points, static, text
 from support.slices import seeds, size
 from support.thresholds import shrunk
 
@@ -265,6 +265,12 @@ def random_sort(rng: random.Random) -> Doc:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_search_sees_the_documents_at_its_start(seed: int) -> None:
     rng, index = random.Random(seed), Index(definition=DEFINITION)
+
+    def sometimes_write() -> None:
+        if rng.random() < 0.1:
+            random_write(rng, index)
+            index.advance()
+
     for _ in range(size(60, 200)):
         for _ in range(rng.randrange(8)):
             random_write(rng, index)
@@ -274,18 +280,9 @@ def test_a_search_sees_the_documents_at_its_start(seed: int) -> None:
             {"facet": {"operator": operator, "facets": FACETS}, "sort": sort}, "$search"
         )
 
-        def disturbed(steps: Any) -> Any:
-            """Apply parts of other writes at each pause."""
-            while True:
-                try:
-                    next(steps)
-                except StopIteration as end:
-                    return end.value
-                random_write(rng, index)
-                index.advance(rng.randrange(40))
-
-        results = disturbed(query.search(index.contents, Scope()))
-        summary = disturbed(results.summary())
+        with at_pause_points(sometimes_write):
+            results = query.search(index.contents, Scope())
+            summary = results.summary()
         expected = naive(documents, operator)
         found = {hit.key: hit.score for hit in results.hits()}
         assert found == pytest.approx(expected, abs=1e-5), operator
@@ -305,14 +302,11 @@ def test_pages_and_facets_merge_across_shards(seed: int) -> None:
         streams, summaries = [], []
         for name, index in shards.items():
             results = index.results(spec, shard=name, excluded=orphans)
-            summaries.append(bson_codec.decode(bson_codec.encode(finish(results.summary()))))
+            summaries.append(bson_codec.decode(bson_codec.encode(results.summary())))
             streams.append([(results.merge_key(hit), name, hit, results) for hit in results.hits()])
         rows = list(heapq.merge(*streams))
         assert [row[0] for row in rows] == sorted({row[0] for row in rows})
-        tokens = [
-            finish(results.present(hit, {}))[1]["searchSequenceToken"]
-            for _, _, hit, results in rows
-        ]
+        tokens = [results.present(hit, {})[1]["searchSequenceToken"] for _, _, hit, results in rows]
         return (
             [(name, hit.key) for _, name, hit, _ in rows],
             tokens,
@@ -370,8 +364,16 @@ def test_a_large_document_is_indexed_in_slices_and_appears_at_once() -> None:
     index.advance()
     before = index.results(text("old new"))
     index.put(0, {"t": "new wörds " * 2000})
-    assert index.advance(4) == 4
-    assert len(index.contents.snapshot().live(0)) == 1
+    query, seen = parse_query(text("old new"), "$search"), []
+
+    def search() -> None:
+        (hit,) = query.search(index.contents, Scope()).hits()
+        seen.append(hit.score)
+
+    with at_pause_points(search):
+        index.advance()
+    assert len(seen) > 4
+    assert set(seen) == {next(before.hits()).score}
     assert [index.found(text(word)) for word in ("old", "new")] == [[], [0]]
     assert [hit.key for hit in before.hits()] == [0]
 
@@ -423,7 +425,7 @@ def test_a_damaged_query_is_answered_or_rejected(seed: int) -> None:
         holder[key] = rng.choice(JUNK)
         with suppress(MongoError):
             results = index.results(spec)
-            bson_codec.encode(finish(results.summary()))
+            bson_codec.encode(results.summary())
             for hit in islice(results.hits(), 3):
                 assert 0 <= hit.score < math.inf
-                bson_codec.encode(finish(results.present(hit, index.documents[hit.key]))[1])
+                bson_codec.encode(results.present(hit, index.documents[hit.key])[1])

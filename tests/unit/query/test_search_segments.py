@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import random
 import re
+import tracemalloc
 from functools import cache
 from typing import Any
 
@@ -18,11 +19,20 @@ from psdb_query.search.fulltext.analysis.version import SOURCE_DIGEST
 from psdb_query.search.fulltext.index import indexer
 from psdb_query.search.fulltext.index.contents import FullTextContents
 from psdb_query.search.fulltext.matching import phrases
-from psdb_query.search.segments import encoding
+from psdb_query.search.segments import builders, encoding
 from psdb_query.search.segments.contents import ExpansionError
 from psdb_query.search.vector import contents as vector_contents
 from support import search_kit
-from support.full_text_kit import SMALL_THRESHOLDS, Doc, Index, Stored, finish, settle, static, text
+from support.full_text_kit import (
+    SMALL_THRESHOLDS,
+    Doc,
+    Index,
+    at_pause_points,
+    publish,
+    settle,
+    static,
+    text,
+)
 from support.slices import seeds
 from support.sources import ROOT
 from support.thresholds import shrunk
@@ -180,14 +190,11 @@ def test_a_deletion_during_a_merge_is_kept() -> None:
     index = Index()
     contents = index.contents
     for key in range(4):
-        changes = {key: {"t": "ant bee " * 20}, key + 10: {"t": "ant"}}
-        finish(contents.apply({key: Stored(document) for key, document in changes.items()}))
-        finish(contents.publish())
-    merging = contents.merge()
-    next(merging)
-    finish(contents.apply({0: None, 10: None, 1: Stored({"t": "cat"})}))
-    finish(contents.publish())
-    assert finish(merging)
+        publish(contents, {key: {"t": "ant bee " * 20}, key + 10: {"t": "ant"}})
+    writes: list[dict[int, Doc | None]] = [{0: None, 10: None, 1: {"t": "cat"}}]
+    with at_pause_points(lambda: writes and publish(contents, writes.pop())):
+        assert contents.merge()
+    assert not writes
     assert [index.found(text(one)) for one in ("ant", "cat")] == [[2, 3, 11, 12, 13], [1]]
 
 
@@ -271,6 +278,33 @@ def test_a_rare_field_costs_no_arrays() -> None:
     assert index.found(text("ant", "f499")) == index.found({"exists": {"path": "f2"}}) == [0]
 
 
+def test_the_steps_of_a_search_do_not_depend_on_the_cache_of_sparse_columns() -> None:
+    index = Index([{"t": "ant bee bean", "k": True, "n": 1}])
+    clauses = [text("ant"), *({"exists": {"path": path}} for path in "kn")]
+    index.advance()
+    builders._expanded.cache_clear()
+
+    def pause_points() -> int:
+        points: list[None] = []
+        with at_pause_points(lambda: points.append(None)):
+            assert index.found({"compound": {"must": clauses}}) == [0]
+        return len(points)
+
+    assert pause_points() == pause_points()
+
+
+def test_the_matches_of_all_clauses_are_not_in_memory_at_once() -> None:
+    index, words = Index(["ant"] * 2000), " ".join(["ant"] * 200)
+    index.found(text("ant"))
+    for spec in (text(words), {"queryString": {"defaultPath": "t", "query": words}}):
+        tracemalloc.start()
+        try:
+            index.results(spec)
+            assert tracemalloc.get_traced_memory()[1] < 200 * 2000 * 4
+        finally:
+            tracemalloc.stop()
+
+
 def test_a_write_that_changes_no_mapped_field_is_not_indexed() -> None:
     nested = {"type": "document", "fields": {"t": {"type": "string"}}}
     dynamic = {"mappings": {"dynamic": True, "fields": {"views": [], "d": nested}}}
@@ -286,7 +320,7 @@ def test_a_write_that_changes_no_mapped_field_is_not_indexed() -> None:
         def changes(views: int, title: str, contents: Any = contents) -> int:
             document = {"views": views, "v": [1.0] * 4, "d": [{"views": views, "t": title}]}
             before = contents.changes
-            finish(settle(contents, {1: document}))
+            settle(contents, {1: document})
             return contents.changes - before
 
         assert [changes(1, "ant"), changes(2, "ant"), changes(2, "bee")] == [1, 0, 1]
@@ -300,7 +334,7 @@ def test_an_array_of_doubles_is_not_decoded(dimensions: int, monkeypatch: Any) -
     monkeypatch.setattr(vector_contents, "read_vector", lambda v: types.append(type(v)) or read(v))
     vector = [n + 0.5 for n in range(dimensions)]
     others = [[Int64(1), *vector[1:]], [DatetimeMS(1), *vector[1:]], [1e39, *vector[1:]]]
-    finish(settle(contents, {key: {"v": v} for key, v in enumerate([vector, *others])}))
+    settle(contents, {key: {"v": v} for key, v in enumerate([vector, *others])})
     assert types == [Binary, list, list, Binary]
     (placed,) = contents.snapshot().columns(0, "v")
     assert placed.column.vectors.read().tolist() == [vector, [1, *vector[1:]]]
@@ -315,7 +349,7 @@ def test_the_filter_values_of_a_parent_are_stored_once() -> None:
         "vectorSearch", {"nestedRoot": "a", "fields": fields}
     ).create_contents()
     document = {"a": [{"v": [1.0, 0.0, 0.0, 0.5]}] * 1000, "g": list(range(1000))}
-    finish(settle(contents, {1: document}))
+    settle(contents, {1: document})
     assert contents.size_bytes < 2 * len(bson_codec.encode(document))
 
 

@@ -13,7 +13,7 @@ from psdb_base.errors import MongoError
 from psdb_query.search.engines import parse_definition, parse_query
 from psdb_query.search.model import Scope
 from support import search_kit as kit
-from support.full_text_kit import SMALL_THRESHOLDS, finish, settle
+from support.full_text_kit import SMALL_THRESHOLDS, at_pause_points, settle
 from support.search_kit import Doc
 from support.slices import sample
 from support.thresholds import shrunk
@@ -22,24 +22,18 @@ from support.thresholds import shrunk
 def contents_of(documents: list[Doc], similarity: str = "cosine", **options: Any) -> Any:
     definition = kit.vector_index(similarity=similarity, **options)["definition"]
     contents = parse_definition("vectorSearch", definition).create_contents()
-    finish(settle(contents, dict(enumerate(documents, 1))))
+    settle(contents, dict(enumerate(documents, 1)))
     return contents
 
 
 def put(contents: Any, key: int, document: Doc | None) -> None:
-    finish(settle(contents, {key: document}))
+    settle(contents, {key: document})
 
 
-def search(contents: Any, stage: Doc, scope: Scope | None = None, between: Any = None) -> list[Doc]:
-    """Run a search, and call `between` whenever it yields."""
-    steps = parse_query("$vectorSearch", stage["$vectorSearch"]).search(contents, scope or Scope())
-    try:
-        while True:
-            next(steps)
-            if between is not None:
-                between()
-    except StopIteration as end:
-        return [{"_id": hit.key, "score": hit.score} for hit in end.value.hits()]
+def search(contents: Any, stage: Doc, scope: Scope | None = None) -> list[Doc]:
+    query = parse_query("$vectorSearch", stage["$vectorSearch"])
+    hits = query.search(contents, scope or Scope()).hits()
+    return [{"_id": hit.key, "score": hit.score} for hit in hits]
 
 
 @pytest.fixture
@@ -99,7 +93,9 @@ def test_writes_during_a_scan_do_not_hide_other_documents() -> None:
 
     stage = kit.nearest([1, 0, 0, 0], 300, filter={"g": {"$eq": 1}})
     scores = kit.vector_scores(documents, stage["$vectorSearch"], "cosine")
-    kit.assert_best(search(contents, stage, between=write), scores)
+    with at_pause_points(write):
+        found = search(contents, stage)
+    kit.assert_best(found, scores)
 
 
 def test_small_distances_between_long_vectors_are_exact() -> None:
@@ -163,7 +159,7 @@ def test_memory_follows_the_number_of_vectors() -> None:
     vector = kit.binary_vector([1.0] * 384)
     contents = contents_of([{"v": vector, "f": n % 5} for n in range(1000)], numDimensions=384)
     assert contents.size_bytes < 1.3 * 1000 * 384 * 4
-    finish(settle(contents, dict.fromkeys(range(1, 901))))
+    settle(contents, dict.fromkeys(range(1, 901)))
     assert contents.size_bytes < 1.6 * 100 * 384 * 4
 
 

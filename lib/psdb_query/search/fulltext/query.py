@@ -16,7 +16,7 @@ from psdb_base.numpy_import import np
 from psdb_query.search.fulltext.index.contents import FullTextContents
 from psdb_query.search.fulltext.index.mappings import values_at
 from psdb_query.search.fulltext.matching.matches import Matches
-from psdb_query.search.fulltext.matching.searcher import Clause, Operator, Searcher, ready
+from psdb_query.search.fulltext.matching.searcher import Operator, Searcher
 from psdb_query.search.fulltext.operators.nested import embedded_level
 from psdb_query.search.fulltext.operators.table import OPERATORS, OperatorParser
 from psdb_query.search.fulltext.results.facets import Facet, parse_facets
@@ -35,7 +35,7 @@ from psdb_query.search.fulltext.results.sorting import (
     parse_sort,
     parse_token,
 )
-from psdb_query.search.model import Hit, Scope, Steps, search_error
+from psdb_query.search.model import Hit, Scope, search_error
 from psdb_query.search.options import Options
 
 _NOT_A_BOOLEAN: Final = 13111
@@ -65,7 +65,7 @@ class FullTextQuery(Struct, frozen=True, kw_only=True):
     return_stored_source: bool
     return_scope: str | None
 
-    def search(self, contents: FullTextContents, scope: Scope) -> Steps[FullTextResults]:
+    def search(self, contents: FullTextContents, scope: Scope) -> FullTextResults:
         snapshot = contents.snapshot()
         level = contents.root
         if self.return_scope is not None:
@@ -78,16 +78,16 @@ class FullTextQuery(Struct, frozen=True, kw_only=True):
         )
         for facet in self.facets.values():
             facet.locate(searcher)
-        matches = yield from self.matches(searcher, scope)
+        matches = self.matches(searcher, scope)
         ordering = highlighter = None
         if self.returns_hits:
-            ordering = yield from order_matches(searcher, matches, self.sort, scope.shard)
+            ordering = order_matches(searcher, matches, self.sort, scope.shard)
             if self.highlight is not None:
-                highlighter = yield from prepare_highlighter(searcher, self.highlight)
+                highlighter = prepare_highlighter(searcher, self.highlight)
         return FullTextResults(self, searcher, scope, matches, ordering, highlighter)
 
-    def matches(self, searcher: Searcher, scope: Scope) -> Clause:
-        matches = yield from self.operator(searcher)
+    def matches(self, searcher: Searcher, scope: Scope) -> Matches:
+        matches = self.operator(searcher)
         if not len(scope.excluded):
             return matches
         keys = searcher.keys(matches.docs)
@@ -127,9 +127,7 @@ class FullTextResults(Struct, frozen=True):
         assert self.ordering is not None
         return self.ordering.position(hit.part)
 
-    def present(
-        self, hit: Hit, document: Document
-    ) -> Steps[tuple[Document, dict[str, Any]] | None]:
+    def present(self, hit: Hit, document: Document) -> tuple[Document, dict[str, Any]] | None:
         level, position = self.searcher.level, self._position(hit)
         if level.parent is not None:
             elements = (value for value in values_at(document, level.path) if type(value) is dict)
@@ -139,7 +137,7 @@ class FullTextResults(Struct, frozen=True):
             document = element
         meta = {"searchScore": hit.score, "searchSequenceToken": position.to_token()}
         if self.highlighter is not None:
-            meta["searchHighlights"] = yield from self.highlighter.highlights(document)
+            meta["searchHighlights"] = self.highlighter.highlights(document)
         if self.query.score_details:
             meta["searchScoreDetails"] = self.matches.explain(hit.part)
         if self.query.return_stored_source and level.mapping.stored_source is not None:
@@ -150,13 +148,13 @@ class FullTextResults(Struct, frozen=True):
         key = self._position(hit).to_bytes(self.query.sort)
         return order.descending(key) if self.query.backward else key
 
-    def summary(self) -> Steps[Document]:
+    def summary(self) -> Document:
         facets = []
         for name, facet in self.query.facets.items():
             matches = self.matches
             if name in self.query.unaffected_facets:
-                matches = yield from self.query.matches(self.searcher.for_facet(name), self.scope)
-            facets.append((yield from facet.count(self.searcher, matches.docs)))
+                matches = self.query.matches(self.searcher.for_facet(name), self.scope)
+            facets.append(facet.count(self.searcher, matches.docs))
         return {"count": len(self.matches.docs), "facets": facets}
 
 
@@ -233,5 +231,5 @@ def _parse_operator_or_facet(
     with options.child("facet") as collector:
         facets = parse_facets(collector.child("facets"))
         if not collector.has("operator"):
-            return lambda searcher: ready(searcher.everything()), facets
+            return lambda searcher: searcher.everything(), facets
         return parser.parse(collector.child("operator")), facets

@@ -15,8 +15,9 @@ from typing import Any, Final, TypeAlias, TypeVar
 from msgspec import msgpack
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.search.arrays import Array, narrowed
-from psdb_query.search.model import Steps
 from psdb_query.search.segments import columns
 from psdb_query.search.segments.columns import (
     Column,
@@ -32,7 +33,7 @@ from psdb_query.search.segments.columns import (
 from psdb_query.search.segments.paged import packed, paged
 from psdb_query.search.segments.segment import Columns, Nesting, Segment, segment_of
 from psdb_query.search.segments.terms import Terms, terms_of
-from psdb_query.search.slices import Meter, finished
+from psdb_query.search.slices import pace_elements
 
 Row: TypeAlias = tuple[Any, ...]
 """An entry of a `SparseColumn`: the arguments of its builder's `add_row`."""
@@ -42,6 +43,7 @@ _RUN_BYTES: Final = 3 * 1024 * 1024
 _TERM_BYTES: Final = 120
 _COLUMN_BYTES: Final = 1000
 _MEASURED_ELEMENTS: Final = 1 << 16
+_CONVERTED_CODES: Final = 4096
 _COUNTING: Final = array("I", range(4096))
 _VALUE_GAP: Final = 100
 """The positions skipped between the elements of an array, so that no phrase spans two."""
@@ -49,6 +51,15 @@ _VALUE_GAP: Final = 100
 
 def _view(values: array[Any]) -> Array:
     return np.frombuffer(values, values.typecode)
+
+
+def _is_small(builder: ColumnBuilder | _Run) -> bool:
+    """Return whether the values fit a `SparseColumn`. Sealing so few counts no steps."""
+    return builder.size_bytes <= _SPARSE_BYTES
+
+
+def _count_nothing(_elements: int) -> None:
+    pass
 
 
 class _Run(dict[Any, int]):
@@ -72,10 +83,18 @@ class _Run(dict[Any, int]):
 
     def sort(self, encode: Callable[[Any], bytes]) -> tuple[Terms, Array]:
         """Return the distinct terms, and the ordinal of each element of the sequence."""
-        ascending = sorted(self)
+        is_small = _is_small(self)
+        counted: Callable[[Any], Any] = iter if is_small else paced
+        ascending = sorted(self) if is_small else paced_sorted(self)
         ordinals = np.empty(len(self), np.min_scalar_type(len(self)))
-        ordinals[list(map(self.__getitem__, ascending))] = np.arange(len(self))
-        return terms_of(list(map(encode, ascending))), ordinals[_view(array("I", self.codes))]
+        ordinals[list(map(self.__getitem__, counted(ascending)))] = np.arange(len(self))
+        terms = terms_of(list(map(encode, counted(ascending))))
+        codes = array("I")
+        for start in range(0, len(self.codes), _CONVERTED_CODES):
+            codes.fromlist(self.codes[start : start + _CONVERTED_CODES])
+            if not is_small:
+                pace_elements(_CONVERTED_CODES)
+        return terms, ordinals[_view(codes)]
 
 
 class NumberBuilder:
@@ -100,9 +119,9 @@ class NumberBuilder:
     def rows(self) -> list[Row]:
         return list(zip(self._docs, self._values, strict=True))
 
-    def seal(self, meter: Meter) -> Steps[NumberColumn]:
-        if meter.scanned(len(self._docs) // 4):
-            yield
+    def seal(self) -> NumberColumn:
+        if not _is_small(self):
+            pace_elements(len(self._docs) // 4)
         return NumberColumn(packed(_view(self._docs)), paged(_view(self._values)))
 
 
@@ -140,9 +159,9 @@ class KeywordBuilder:
         self._sorted_bytes += len(terms.text) + 8 * len(terms) + 6 * len(ordinals)
         self._run = _Run()
 
-    def seal(self, meter: Meter) -> Steps[KeywordColumn]:
+    def seal(self) -> KeywordColumn:
         self._end_run()
-        return keyword_column(_view(self._docs), self._sorted, meter)
+        return keyword_column(_view(self._docs), self._sorted)
 
 
 class TextBuilder:
@@ -214,6 +233,8 @@ class TextBuilder:
     def _end_run(self) -> None:
         terms, ordinals = self._run.sort(str.encode)
         order = ordinals.argsort(kind="stable")
+        if not _is_small(self._run):
+            pace_elements(len(order))
         counts = np.bincount(ordinals, minlength=len(terms)).astype(np.int32)
         positions = narrowed(_view(self._positions)[order]) if self._has_positions else None
         docs = narrowed(_view(self._occurrences)[order])
@@ -221,10 +242,11 @@ class TextBuilder:
         self._sorted_bytes += len(terms.text) + 12 * len(terms) + 4 * len(docs)
         self._run, self._occurrences, self._positions = _Run(), array("I"), array("I")
 
-    def seal(self, meter: Meter) -> Steps[TextColumn]:
+    def seal(self) -> TextColumn:
+        count_work = _count_nothing if _is_small(self) else pace_elements
         self._end_run()
         entries = _view(self._docs), _view(self._lengths), _view(self._totals)
-        return text_column(entries, self._sorted, meter)
+        return text_column(entries, self._sorted, count_work)
 
 
 class VectorBuilder:
@@ -248,7 +270,7 @@ class VectorBuilder:
     def rows(self) -> None:
         return None
 
-    def seal(self, meter: Meter) -> Steps[VectorColumn]:
+    def seal(self) -> VectorColumn:
         docs = _view(self._docs)
         vectors = np.frombuffer(self._elements, self._dtype).reshape(len(docs), -1)
         rows, norms = max(1, _MEASURED_ELEMENTS // vectors.shape[1]), np.empty(len(docs))
@@ -256,8 +278,7 @@ class VectorBuilder:
             with np.errstate(invalid="ignore"):
                 wide = vectors[start : start + rows].astype(np.float64)
                 norms[start : start + rows] = np.sqrt(np.einsum("ij,ij->i", wide, wide))
-            if meter.scanned(wide.size // 8):
-                yield
+            pace_elements(wide.size // 8)
         usable = np.isfinite(norms) & ((norms > 0) | self._may_be_zero)
         if not usable.all():
             docs, vectors, norms = docs[usable], vectors[usable], norms[usable]
@@ -272,19 +293,14 @@ ROW_BUILDERS: Final[dict[str, Any]] = {
 }
 
 
-def column_of(builder: ColumnBuilder, meter: Meter) -> Steps[Column | None]:
+def column_of(builder: ColumnBuilder) -> Column | None:
     """Return a builder's column, which is sparse if it is small, or None if it is empty."""
-    if builder.size_bytes <= _SPARSE_BYTES and (rows := builder.rows()) is not None:
-        meter.add(len(rows))
+    if _is_small(builder) and (rows := builder.rows()) is not None:
+        pace(len(rows))
         return SparseColumn(type(builder).__name__, msgpack.encode(rows)) if rows else None
-    meter.add(200)
-    column = yield from builder.seal(meter)
+    pace(200)
+    column = builder.seal()
     return column if len(column.docs) else None
-
-
-class _Unmetered(Meter):
-    def spent(self, steps: int) -> bool:  # noqa: ARG002
-        return False
 
 
 def arrays_of(column: Column) -> Any:
@@ -297,8 +313,8 @@ def _expanded(column: SparseColumn) -> Column:
     builder = ROW_BUILDERS[column.builder]()
     for row in msgpack.decode(column.rows):
         builder.add_row(*row)
-    # No steps are counted, or the pauses of a search would depend on the cache.
-    expanded: Column = finished(builder.seal(_Unmetered()))
+    # No steps are counted, or the pauses of a search would depend on the cache. See `_is_small`.
+    expanded: Column = builder.seal()
     return expanded
 
 
@@ -340,15 +356,14 @@ class SegmentBuilder:
             column = self._columns[level, path, kind] = create()
         return column
 
-    def seal(self, meter: Meter) -> Steps[Segment]:
+    def seal(self) -> Segment:
         """Return the segment. The builder cannot be used afterward."""
         sealed: Columns = {}
         for name in list(self._columns):
             level, path, kind = name
-            if (column := (yield from column_of(self._columns.pop(name), meter))) is not None:
+            if (column := column_of(self._columns.pop(name))) is not None:
                 sealed.setdefault(level, {}).setdefault(path, {})[kind] = column
-            if meter.spent(10):
-                yield
+            pace(10)
         nestings = {
             level: Nesting(parent_level, packed(_view(parents)), packed(_view(roots)))
             for level, (parent_level, parents, roots) in self._nestings.items()

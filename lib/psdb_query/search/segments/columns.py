@@ -6,13 +6,13 @@ deleted one. The numbers ascend from one source to the next.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from msgspec import Struct
 
 from psdb_base.numpy_import import np
 from psdb_query.search.arrays import Array, boundaries, joined, narrowed, spread
-from psdb_query.search.model import Steps
 from psdb_query.search.segments.paged import PagedArray, packed, paged
 from psdb_query.search.segments.terms import (
     Dictionary,
@@ -21,7 +21,7 @@ from psdb_query.search.segments.terms import (
     merge_terms,
     shared_prefixes,
 )
-from psdb_query.search.slices import Meter
+from psdb_query.search.slices import pace_elements
 
 VECTOR_PAGE_BYTES: Final = 8 * 1024 * 1024
 """A scan multiplies one page at a time, so these pages are large."""
@@ -51,10 +51,9 @@ class NumberColumn(_Column, frozen=True, eq=False):
     values: PagedArray
 
     @staticmethod
-    def merge(sources: list[tuple[NumberColumn, Array]], meter: Meter) -> Steps[NumberColumn]:
+    def merge(sources: list[tuple[NumberColumn, Array]]) -> NumberColumn:
         docs, masks = _surviving([*sources])
-        if meter.scanned(len(docs)):
-            yield
+        pace_elements(len(docs))
         return NumberColumn(packed(docs), paged(_kept([one.values for one, _ in sources], masks)))
 
 
@@ -65,24 +64,22 @@ class KeywordColumn(_Column, frozen=True, eq=False):
     dictionary: Dictionary
 
     @staticmethod
-    def merge(sources: list[tuple[KeywordColumn, Array]], meter: Meter) -> Steps[KeywordColumn]:
+    def merge(sources: list[tuple[KeywordColumn, Array]]) -> KeywordColumn:
         docs, masks = _surviving([*sources])
         coded = [
             (column.dictionary.load(), column.values.read()[kept])
             for (column, _), kept in zip(sources, masks, strict=True)
         ]
-        return (yield from keyword_column(docs, coded, meter))
+        return keyword_column(docs, coded)
 
 
-def keyword_column(
-    docs: Array, coded: list[tuple[Terms, Array]], meter: Meter
-) -> Steps[KeywordColumn]:
+def keyword_column(docs: Array, coded: list[tuple[Terms, Array]]) -> KeywordColumn:
     """Build a column from consecutive groups of entries, each with its own terms and ordinals."""
     used = []
     for terms, codes in coded:
         used.append(np.zeros(len(terms), bool))
         used[-1][codes] = True
-    merged, ordinals = yield from merge_terms([terms for terms, _ in coded], used, meter)
+    merged, ordinals = merge_terms([terms for terms, _ in coded], used)
     values = joined([new[codes] for new, (_, codes) in zip(ordinals, coded, strict=True)])
     return KeywordColumn(packed(docs), packed(values), dictionary_of(merged))
 
@@ -94,11 +91,10 @@ class VectorColumn(_Column, frozen=True, eq=False):
     norms: PagedArray
 
     @staticmethod
-    def merge(sources: list[tuple[VectorColumn, Array]], meter: Meter) -> Steps[VectorColumn]:
+    def merge(sources: list[tuple[VectorColumn, Array]]) -> VectorColumn:
         docs, masks = _surviving([*sources])
         vectors = _kept([one.vectors for one, _ in sources], masks)
-        if meter.scanned(vectors.size // 4):
-            yield
+        pace_elements(vectors.size // 4)
         norms = _kept([one.norms for one, _ in sources], masks)
         return VectorColumn(packed(docs), paged(vectors, VECTOR_PAGE_BYTES), paged(norms))
 
@@ -151,26 +147,31 @@ class TextColumn(_Column, frozen=True, eq=False):
         return Postings(self.dictionary.load(), counts, narrowed(docs[kept]), positions)
 
     @staticmethod
-    def merge(sources: list[tuple[TextColumn, Array]], meter: Meter) -> Steps[TextColumn]:
+    def merge(sources: list[tuple[TextColumn, Array]]) -> TextColumn:
         docs, masks = _surviving([*sources])
         lengths = _kept([one.lengths for one, _ in sources], masks)
         totals = _kept([one.totals for one, _ in sources], masks)
         groups = []
         for column, numbers in sources:
             groups.append(column._postings(numbers))  # noqa: SLF001
-            if meter.scanned(len(column.occurrences)):
-                yield
-        return (yield from text_column((docs, lengths, totals), groups, meter))
+            pace_elements(len(column.occurrences))
+        return text_column((docs, lengths, totals), groups)
 
 
 def text_column(
-    entries: tuple[Array, Array, Array], groups: list[Postings], meter: Meter
-) -> Steps[TextColumn]:
-    """Build a column from its documents, lengths and totals, and from consecutive postings."""
+    entries: tuple[Array, Array, Array],
+    groups: list[Postings],
+    count_work: Callable[[int], None] = pace_elements,
+) -> TextColumn:
+    """Build a column from its documents, lengths and totals, and from consecutive postings.
+
+    Args:
+        count_work: See `shared_prefixes`.
+    """
     merged = groups[0]
     if len(groups) > 1 or not merged.counts.all():
-        merged = yield from _merge_postings(groups, meter)
-    shared = yield from shared_prefixes(merged.terms, meter)
+        merged = _merge_postings(groups)
+    shared = shared_prefixes(merged.terms, count_work)
     docs, lengths, totals = map(packed, entries)
     return TextColumn(
         docs,
@@ -184,15 +185,14 @@ def text_column(
     )
 
 
-def _merge_postings(groups: list[Postings], meter: Meter) -> Steps[Postings]:
+def _merge_postings(groups: list[Postings]) -> Postings:
     """Copy each group's occurrences to their final places, as in a counting sort."""
     used = [group.counts > 0 for group in groups]
-    terms, ordinals = yield from merge_terms([group.terms for group in groups], used, meter)
+    terms, ordinals = merge_terms([group.terms for group in groups], used)
     counts = np.zeros(len(terms), np.int32)
     for group, new, mask in zip(groups, ordinals, used, strict=True):
         counts[new[mask]] += group.counts[mask]
-        if meter.scanned(len(new)):
-            yield
+        pace_elements(len(new))
     cursors = boundaries(counts)
     docs = np.empty(cursors[-1], np.result_type(*{group.docs.dtype for group in groups}))
     # Fields whose names contain a dot can share a column, although only one has positions.
@@ -208,8 +208,7 @@ def _merge_postings(groups: list[Postings], meter: Meter) -> Steps[Postings]:
             if positions is not None and group.positions is not None:
                 positions[places] = group.positions[placed : placed + len(places)]
             placed += len(places)
-            if meter.scanned(len(places)):
-                yield
+            pace_elements(len(places))
     return Postings(terms, counts, docs, positions)
 
 

@@ -10,21 +10,21 @@ from xxhash import xxh3_64_intdigest
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, decode_plain
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import joined
-from psdb_query.search.model import Steps
 from psdb_query.search.projection import Projection
 from psdb_query.search.segments.builders import SegmentBuilder
 from psdb_query.search.segments.merging import merge_segments
 from psdb_query.search.segments.segment import Segment, SegmentView
 from psdb_query.search.segments.snapshot import Snapshot
-from psdb_query.search.slices import BATCH, Meter
+from psdb_query.search.slices import BATCH
 
 SEGMENT_BYTES: Final = 16 * 1024 * 1024
 """No segment is built much larger, so this bounds the memory that a build or a merge needs."""
 _SMALL_SEGMENT_BYTES: Final = 16 * 1024
 _MERGED_SEGMENTS_MIN: Final = 4
-_MEASURE_STEPS: Final = 10_000
-"""The interval at which the unpublished documents are measured, which visits every column."""
+_MEASURE_BYTES: Final = 64 * 1024
+"""The input between two measurements of the unpublished documents. One visits every column."""
 _PENDING_KEY_BYTES: Final = 64
 _ABSENT: Final = 0
 """Not a fingerprint, because those are odd."""
@@ -54,7 +54,9 @@ class SegmentedContents:
     """The base class of both engines' contents.
 
     One task calls `apply` and `publish`, and one calls `merge`. Searches run on snapshots, and may
-    be interleaved with both. A document replaces its earlier version in a single step.
+    be interleaved with both. All three pause, but not while they change what is published, so a
+    document replaces its earlier version atomically. If `apply` or `publish` is canceled, the
+    published documents remain valid, but no further change may be applied.
 
     Args:
         projection: Selects what `_add` reads.
@@ -67,8 +69,7 @@ class SegmentedContents:
         self._projection = projection
         self._views: dict[Segment, SegmentView] = {}
         self._snapshot: Snapshot | None = None
-        self._meter = Meter()
-        self.changes = self._measure_at = 0
+        self.changes = self._unmeasured_bytes = 0
         # The changes that are not yet published:
         self._builder = SegmentBuilder()
         self._pending: set[int] = set()
@@ -77,10 +78,8 @@ class SegmentedContents:
     def _decode(self, part: bytes, *, is_plain: bool) -> Document:
         return decode_plain(part) if is_plain else decode(part)
 
-    def _add(
-        self, builder: SegmentBuilder, doc: int, document: Document, meter: Meter
-    ) -> Steps[None]:
-        """Add the values of a root document to the columns."""
+    def _add(self, builder: SegmentBuilder, doc: int, document: Document) -> int:
+        """Add the values of a root document to the columns, and return the size of its tokens."""
         raise NotImplementedError
 
     def load_synonyms(self, name: str, documents: list[Document]) -> None:
@@ -111,41 +110,49 @@ class SegmentedContents:
             for start in range(0, len(keys), BATCH):
                 yield keys[start : start + BATCH].tolist()
 
-    def apply(self, changes: Mapping[int, Encoded | None]) -> Steps[None]:
+    def apply(self, changes: Mapping[int, Encoded | None]) -> dict[int, Encoded | None]:
         """Index documents by key, and remove the keys that map to None.
 
         A document whose indexed part has not changed is skipped without being decoded. The changes
-        become visible with `publish`, or earlier.
+        become visible with `publish`, or earlier. A call ends once it has published a segment, so
+        that the caller can page that out before the next is built.
 
-        Raises ExpansionError.
+        Returns:
+            The changes that remain to be applied.
+
+        Raises:
+            ExpansionError: A document is too large for the index.
         """
         if not self._pending.isdisjoint(changes):
-            yield from self.publish()
-        meter = self._meter
-        for (key, stored), known in zip(changes.items(), self._fingerprints(changes), strict=True):
+            self.publish()
+            return dict(changes)
+        remaining = iter(changes.items())
+        for known, (key, stored) in zip(self._fingerprints(changes), remaining, strict=True):
             part = (
                 b"" if stored is None else self._projection.of(stored.raw, is_plain=stored.is_plain)
             )
             fingerprint = xxh3_64_intdigest(part) | 1 if part else _ABSENT
             if fingerprint != known:
                 self._pending.add(key)
+                self._unmeasured_bytes += _PENDING_KEY_BYTES + len(part)
                 if known != _ABSENT:
                     self._superseded.append(key)
                 if stored is not None:
                     document = self._decode(part, is_plain=stored.is_plain)
                     doc = self._builder.add_root(key, fingerprint)
                     try:
-                        yield from self._add(self._builder, doc, document, meter)
+                        self._unmeasured_bytes += self._add(self._builder, doc, document)
                     except ExpansionError as error:
                         error.key = key
                         raise
-            if meter.spent(3 + len(part) // 256):
-                yield
-            if meter.steps >= self._measure_at:
-                self._measure_at = meter.steps + _MEASURE_STEPS
+            pace(3 + len(part) // 256)
+            if self._unmeasured_bytes >= _MEASURE_BYTES:
+                self._unmeasured_bytes = 0
                 pending_bytes = _PENDING_KEY_BYTES * len(self._pending)
                 if self._builder.size_bytes + pending_bytes >= SEGMENT_BYTES:
-                    yield from self.publish()
+                    self.publish()
+                    break
+        return dict(remaining)
 
     def _fingerprints(self, keys: Iterable[int]) -> list[int]:
         sought = np.fromiter(keys, np.int64)
@@ -156,13 +163,13 @@ class SegmentedContents:
                 found[indexes] = view.segment.fingerprints.read()[docs]
         return list(found.tolist())
 
-    def publish(self) -> Steps[None]:
+    def publish(self) -> None:
         """Make all applied changes visible to the searches that begin afterward."""
         if not self._pending:
             return
         added = []
         if len(self._builder):
-            added.append(SegmentView((yield from self._builder.seal(self._meter))))
+            added.append(SegmentView(self._builder.seal()))
         views: Iterable[SegmentView] = self._views.values()
         if self._superseded:
             superseded = np.sort(self._superseded)
@@ -170,12 +177,12 @@ class SegmentedContents:
         self.install([*views, *added])
         self._builder, self._pending, self._superseded = SegmentBuilder(), set(), []
 
-    def merge(self) -> Steps[bool]:
+    def merge(self) -> bool:
         """Merge one group of segments, and return False if there was none to merge."""
         sources = _choose(self.snapshot().views)
         if not sources:
             return False
-        segment = yield from merge_segments(sources, Meter())
+        segment = merge_segments(sources)
         # Documents may have been deleted meanwhile, even all those of a segment.
         masks = []
         for source in sources:

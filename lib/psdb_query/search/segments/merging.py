@@ -8,8 +8,8 @@ from typing import Any
 from msgspec import msgpack
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array, joined
-from psdb_query.search.model import Steps
 from psdb_query.search.segments.builders import ROW_BUILDERS, column_of
 from psdb_query.search.segments.columns import Column, SparseColumn
 from psdb_query.search.segments.paged import packed
@@ -21,7 +21,6 @@ from psdb_query.search.segments.segment import (
     SegmentView,
     segment_of,
 )
-from psdb_query.search.slices import Meter
 
 
 def _renumbered(views: list[SegmentView], level: int) -> list[Array]:
@@ -34,7 +33,7 @@ def _renumbered(views: list[SegmentView], level: int) -> list[Array]:
     return numbers
 
 
-def merge_segments(views: list[SegmentView], meter: Meter) -> Steps[Segment]:
+def merge_segments(views: list[SegmentView]) -> Segment:
     """Return a segment of the live documents, in their present order."""
     parent_levels = {
         level: nesting.parent_level
@@ -56,20 +55,18 @@ def merge_segments(views: list[SegmentView], meter: Meter) -> Steps[Segment]:
             for path, kinds in paths.items():
                 for kind, column in kinds.items():
                     sources.setdefault((level, path, kind), []).append((column, numbers[level][at]))
-                if meter.spent(2):
-                    yield
+                pace(2)
     columns: Columns = {}
     for (level, path, kind), group in sources.items():
-        if (merged := (yield from _merge_columns(group, meter))) is not None:
+        if (merged := _merge_columns(group)) is not None:
             columns.setdefault(level, {}).setdefault(path, {})[kind] = merged
-        if meter.spent(10 * len(group)):
-            yield
+        pace(10 * len(group))
     keys = joined([view.segment.keys.read()[view.live()] for view in views])
     fingerprints = joined([view.segment.fingerprints.read()[view.live()] for view in views])
     return segment_of(keys, fingerprints, nestings, columns)
 
 
-def _merge_columns(sources: list[tuple[Any, Array]], meter: Meter) -> Steps[Column | None]:
+def _merge_columns(sources: list[tuple[Any, Array]]) -> Column | None:
     """Return the merged column, or None if it is empty. Adjacent sparse ones are joined by row."""
     arrays = []
     for name, group in groupby(sources, lambda source: _builder_name(source[0])):
@@ -82,15 +79,15 @@ def _merge_columns(sources: list[tuple[Any, Array]], meter: Meter) -> Steps[Colu
             for doc, *rest in msgpack.decode(column.rows):
                 if (number := numbers.item(doc)) >= 0:
                     builder.add_row(last := number, *rest)
-            meter.add(len(column.rows) // 4)
+            pace(len(column.rows) // 4)
         if len(adjacent) == len(sources):
-            return (yield from column_of(builder, meter))
+            return column_of(builder)
         if last >= 0:
-            arrays.append(((yield from builder.seal(meter)), np.arange(last + 1)))
+            arrays.append((builder.seal(), np.arange(last + 1)))
     if not arrays:
         return None
-    meter.add(100 * len(arrays))
-    merged = yield from arrays[0][0].merge(arrays, meter)
+    pace(100 * len(arrays))
+    merged = arrays[0][0].merge(arrays)
     return merged if len(merged.docs) else None
 
 

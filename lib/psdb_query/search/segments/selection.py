@@ -5,15 +5,13 @@ from __future__ import annotations
 from bisect import bisect_left
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array
-from psdb_query.search.model import Steps
 from psdb_query.search.segments.terms import Dictionary
-from psdb_query.search.slices import Meter, batched
+from psdb_query.search.slices import batched
 
 
-def equal_to(
-    dictionary: Dictionary, ordinals: Array, terms: list[bytes], meter: Meter
-) -> Steps[Array]:
+def equal_to(dictionary: Dictionary, ordinals: Array, terms: list[bytes]) -> Array:
     """Return which ordinals stand for one of some terms."""
     if len(terms) == 1:
         low, high = dictionary.locate(terms[0])
@@ -24,8 +22,7 @@ def equal_to(
             at = bisect_left(known, term)
             if at < len(known) and known[at] == term:
                 wanted[at] = True
-        if meter.spent(4 * len(batch)):
-            yield
+        pace(4 * len(batch))
     return wanted.take(ordinals)
 
 

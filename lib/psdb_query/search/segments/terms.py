@@ -6,17 +6,16 @@ A term is a byte string. Text is in UTF-8, whose byte order is the order of code
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import chain, compress, count, pairwise
 from typing import Final
 
 from msgspec import Struct
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array, boundaries, joined
-from psdb_query.search.model import Steps
 from psdb_query.search.segments.paged import PagedArray, packed, paged
-from psdb_query.search.slices import Meter
 
 _SAMPLE_STRIDE: Final = 128
 _MERGED_TERMS: Final = 4096
@@ -103,9 +102,7 @@ def dictionary_of(terms: Terms) -> Dictionary:
     return Dictionary(text, offsets, samples, _SAMPLE_STRIDE)
 
 
-def merge_terms(
-    sources: list[Terms], used: list[Array], meter: Meter
-) -> Steps[tuple[Terms, list[Array]]]:
+def merge_terms(sources: list[Terms], used: list[Array]) -> tuple[Terms, list[Array]]:
     """Return the union of the terms that the masks `used` select.
 
     The arrays of the result hold the new ordinal of each term of a source, or 0 if it is unused.
@@ -130,17 +127,19 @@ def merge_terms(
         texts.append(b"".join(merged))
         lengths.append(_lengths(merged))
         total += len(merged)
-        if meter.spent(10 * len(sources) + sum(stops) - sum(starts)):
-            yield
+        pace(10 * len(sources) + sum(stops) - sum(starts))
         starts = stops
     return Terms(b"".join(texts), boundaries(joined(lengths))), ordinals
 
 
-def shared_prefixes(terms: Terms, meter: Meter) -> Steps[Array]:
+def shared_prefixes(terms: Terms, count_work: Callable[[int], None]) -> Array:
     """Return the bytes, in whole characters, that each term has in common with the previous one.
 
     These lengths describe the trie of the terms: below a node at depth d, a child begins at each
     term that shares at most d bytes.
+
+    Args:
+        count_work: Receives the number of elements of each pass, like `pace_elements`.
     """
     text = np.frombuffer(terms.text, np.uint8)
     shared = np.zeros(len(terms), np.int32)
@@ -156,6 +155,5 @@ def shared_prefixes(terms: Terms, meter: Meter) -> Steps[Array]:
             lengths[undecided[byte & 0xC0 != 0x80]] = depth
             undecided = undecided[(left < right) & (text[left] == byte)]
             depth += 1
-            if meter.scanned(len(left)):
-                yield
+            count_work(len(left))
     return shared

@@ -11,13 +11,13 @@ from msgspec import Struct
 from psdb_base.documents import paths
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.limits import NESTING_STORED_MAX
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array
-from psdb_query.search.model import Steps
 from psdb_query.search.projection import OBJECT, Projection, Rule, keep
 from psdb_query.search.segments.builders import KeywordBuilder, SegmentBuilder, VectorBuilder
 from psdb_query.search.segments.contents import SegmentedContents
 from psdb_query.search.segments.segment import ROOT
-from psdb_query.search.slices import Meter
+from psdb_query.search.slices import pace_elements
 from psdb_query.search.vector.filters import FILTER, term_of
 from psdb_query.search.vector.values import (
     ArrayPacker,
@@ -82,30 +82,25 @@ class VectorContents(SegmentedContents):
     def _decode(self, part: bytes, *, is_plain: bool) -> Document:
         return super()._decode(self._packing(OBJECT, part)[1], is_plain=is_plain)
 
-    def _add(
-        self, builder: SegmentBuilder, doc: int, document: Document, meter: Meter
-    ) -> Steps[None]:
-        yield from self._add_values(builder, ROOT, doc, document, meter)
+    def _add(self, builder: SegmentBuilder, doc: int, document: Document) -> int:
+        self._add_values(builder, ROOT, doc, document)
         for element in self._elements(document):
             child = builder.add_child(NESTED, ROOT, doc)
-            yield from self._add_values(builder, NESTED, child, element, meter)
+            self._add_values(builder, NESTED, child, element)
+        return 0
 
-    def _add_values(
-        self, builder: SegmentBuilder, level: int, doc: int, holder: Document, meter: Meter
-    ) -> Steps[None]:
+    def _add_values(self, builder: SegmentBuilder, level: int, doc: int, holder: Document) -> None:
         for path, parts in self._paths[level]:
             if path not in self.fields:
                 for value in paths.values_along(holder, parts):
                     if (term := term_of(value)) is not None:
                         builder.column(level, path, FILTER, KeywordBuilder).add(doc, term)
-                    if meter.spent(3):
-                        yield
+                    pace(3)
             elif (vector := _vector(self.fields[path], paths.get(holder, parts))) is not None:
                 column = builder.column(level, path, vector.dtype.char, VectorBuilder)
                 column.add(doc, vector, may_be_zero=self.fields[path].similarity != "cosine")
-                meter.add(10, elements=len(vector))
-            if meter.spent(2):
-                yield
+                pace_elements(len(vector))
+            pace(2)
 
     def _elements(self, document: Document) -> Iterator[Document]:
         """Yield, for each element of the `nestedRoot`, a document that has only that element."""

@@ -21,11 +21,11 @@ from psdb_base.documents import order
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import paced
 from psdb_query.search.arrays import Array
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.model import search_error
 from psdb_query.search.segments import selection
 from psdb_query.search.segments.builders import arrays_of
 from psdb_query.search.segments.columns import KeywordColumn
-from psdb_query.search.slices import Meter
+from psdb_query.search.slices import pace_elements
 
 
 class Documents(Struct, frozen=True):
@@ -33,10 +33,9 @@ class Documents(Struct, frozen=True):
 
     count: int
     columns: Mapping[str, Mapping[str, Any]]
-    meter: Meter
 
 
-Predicate: TypeAlias = Callable[[Documents], Steps[Array]]
+Predicate: TypeAlias = Callable[[Documents], Array]
 """Returns a mask by document number."""
 
 FILTER: Final = "filter"
@@ -164,42 +163,40 @@ class PreFilter:
 
 
 def _has_value(
-    path: str, select: Callable[[KeywordColumn, Meter], Steps[Array]] | None, documents: Documents
-) -> Steps[Array]:
+    path: str, select: Callable[[KeywordColumn], Array] | None, documents: Documents
+) -> Array:
     """Return which documents have an entry that a function selects, or any entry."""
     mask = np.zeros(documents.count, bool)
     if (stored := documents.columns.get(path, {}).get(FILTER)) is not None:
         column = arrays_of(stored)
         docs = column.docs.read()
-        mask[docs if select is None else docs[(yield from select(column, documents.meter))]] = True
-        documents.meter.add(0, elements=len(docs))
-    if documents.meter.scanned(documents.count // 8):
-        yield
+        mask[docs if select is None else docs[select(column)]] = True
+        pace_elements(len(docs))
+    pace_elements(documents.count // 8)
     return mask
 
 
-def _equal_to(terms: list[bytes], column: KeywordColumn, meter: Meter) -> Steps[Array]:
-    return selection.equal_to(column.dictionary, column.values.read(), terms, meter)
+def _equal_to(terms: list[bytes], column: KeywordColumn) -> Array:
+    return selection.equal_to(column.dictionary, column.values.read(), terms)
 
 
-def _within(name: str, bound: bytes, column: KeywordColumn, _: Meter) -> Steps[Array]:
-    yield from ()
+def _within(name: str, bound: bytes, column: KeywordColumn) -> Array:
     same_type = {"gte": bound[:1], "lt": bytes([bound[0] + 1])}
     return selection.within(column.dictionary, column.values.read(), same_type | {name: bound})
 
 
 def _negated(predicate: Predicate) -> Predicate:
-    def evaluate(documents: Documents) -> Steps[Array]:
-        return ~(yield from predicate(documents))
+    def evaluate(documents: Documents) -> Array:
+        return ~predicate(documents)
 
     return evaluate
 
 
 def _combined(combine: Callable[[Array, Array], Array], parts: list[Predicate]) -> Predicate:
-    def evaluate(documents: Documents) -> Steps[Array]:
-        mask = yield from parts[0](documents)
+    def evaluate(documents: Documents) -> Array:
+        mask = parts[0](documents)
         for part in parts[1:]:
-            mask = combine(mask, (yield from part(documents)))
+            mask = combine(mask, part(documents))
         return mask
 
     return evaluate

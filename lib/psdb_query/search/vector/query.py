@@ -10,11 +10,10 @@ from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
 from psdb_query.search.arrays import Array, is_among
-from psdb_query.search.model import Hit, Scope, Steps, search_error
+from psdb_query.search.model import Hit, Scope, search_error
 from psdb_query.search.options import INT32_MAX, Options
 from psdb_query.search.segments.segment import ROOT
 from psdb_query.search.segments.snapshot import Placed
-from psdb_query.search.slices import Meter
 from psdb_query.search.vector.contents import NESTED, VectorContents, VectorField
 from psdb_query.search.vector.filters import Documents, PreFilter
 from psdb_query.search.vector.scan import Scan
@@ -36,14 +35,13 @@ class VectorResults:
     def hits(self) -> Iterator[Hit]:
         return map(Hit, self._keys, self._scores)
 
-    def present(self, hit: Hit, document: Document) -> Steps[tuple[Document, dict[str, Any]]]:
-        yield from ()
+    def present(self, hit: Hit, document: Document) -> tuple[Document, dict[str, Any]]:
         return document, {"vectorSearchScore": hit.score}
 
     def merge_key(self, hit: Hit) -> bytes:
         return order.key(-hit.score) + hit.key.to_bytes(8, "big") + self._shard.encode()
 
-    def summary(self) -> Steps[Document]:
+    def summary(self) -> Document:
         raise AssertionError("$vectorSearch has no $$SEARCH_META")
 
 
@@ -68,7 +66,7 @@ class VectorQuery:
     def combine(self, summaries: list[Document]) -> Document:  # noqa: ARG002
         raise AssertionError("$vectorSearch has no $$SEARCH_META")
 
-    def search(self, contents: VectorContents, scope: Scope) -> Steps[VectorResults]:
+    def search(self, contents: VectorContents, scope: Scope) -> VectorResults:
         field = self._check(contents)
         snapshot, level = contents.snapshot(), contents.level_of(self._path)
         columns = snapshot.columns(level, self._path, self._vector.dtype.char)
@@ -76,9 +74,9 @@ class VectorQuery:
         similarity = similarity_to(field.similarity, self._vector)
         scan = Scan(snapshot, columns, similarity, partial(self._eligible, orphans))
         if level == NESTED:
-            keys, scores = yield from scan.nearest_parents(self._limit, self._score_mode)
+            keys, scores = scan.nearest_parents(self._limit, self._score_mode)
         else:
-            keys, scores = yield from scan.nearest(self._limit)
+            keys, scores = scan.nearest(self._limit)
         return VectorResults(keys.tolist(), scores.tolist(), scope.shard)
 
     def _check(self, contents: VectorContents) -> VectorField:
@@ -102,25 +100,25 @@ class VectorQuery:
             raise search_error("storedSource is not configured for this index")
         return field
 
-    def _eligible(self, orphans: Array, placed: Placed, meter: Meter) -> Steps[Array]:
+    def _eligible(self, orphans: Array, placed: Placed) -> Array:
         """Return which documents of a column are live, are no orphans, and pass the pre-filters.
 
         For a nested vector, `filter` sees only its element and `parentFilter` only the rest.
         """
         view, segment = placed.view, placed.view.segment
 
-        def passing(pre_filter: PreFilter, level: int, mask: Array) -> Steps[Array]:
+        def passing(pre_filter: PreFilter, level: int, mask: Array) -> Array:
             if pre_filter.matches is None:
                 return mask
-            documents = Documents(len(mask), segment.columns.get(level, {}), meter)
-            return np.asarray(mask & (yield from pre_filter.matches(documents)))
+            documents = Documents(len(mask), segment.columns.get(level, {}))
+            return np.asarray(mask & pre_filter.matches(documents))
 
-        mask = yield from passing(self._parent_filter, ROOT, view.live())
+        mask = passing(self._parent_filter, ROOT, view.live())
         if len(orphans):
             mask = mask & ~is_among(segment.keys.read(), orphans)
         if placed.level == NESTED:
             mask = mask[segment.nestings[NESTED].roots.read()]
-        return (yield from passing(self._filter, placed.level, mask))
+        return passing(self._filter, placed.level, mask)
 
 
 def _query_vector(options: Options) -> Array:

@@ -1,4 +1,4 @@
-"""Exact top-k search of the vectors of a snapshot, in slices between which other tasks may run."""
+"""Exact top-k search of the vectors of a snapshot, one slice of rows at a time."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from collections.abc import Callable, Iterator
 from typing import Final, TypeAlias
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array, joined
-from psdb_query.search.model import Steps
 from psdb_query.search.segments.columns import VectorColumn
 from psdb_query.search.segments.snapshot import Placed, Snapshot
-from psdb_query.search.slices import Meter
+from psdb_query.search.slices import pace_elements
 from psdb_query.search.vector.similarity import Similarity
 
-Eligible: TypeAlias = Callable[[Placed, Meter], Steps[Array]]
+Eligible: TypeAlias = Callable[[Placed], Array]
 """Returns which documents of a column's level and segment may be returned."""
 
 _BLOCK_ROWS: Final = 1 << 16
@@ -33,21 +33,19 @@ class Scan:
         self._columns = columns
         self._similarity = similarity
         self._eligible = eligible
-        self._meter = Meter()
 
-    def nearest(self, limit: int) -> Steps[tuple[Array, Array]]:
+    def nearest(self, limit: int) -> tuple[Array, Array]:
         """Return the keys and scores of the best `limit` documents."""
         keys, closeness = np.zeros(0, np.int64), np.zeros(0)
         floor = -np.inf
         for placed in self._columns:
-            passes = yield from self._eligible(placed, self._meter)
+            passes = self._eligible(placed)
             for docs, vectors, norms, rows in _slices(placed.column, passes):
                 rows = self._candidates(vectors, norms, rows, limit, floor)
-                if self._meter.spent(50 + vectors.size // 2048 + len(norms) // 64):
-                    yield
+                pace(50 + vectors.size // 2048 + len(norms) // 64)
                 if not len(rows):
                     continue
-                closeness = np.append(closeness, (yield from self._measure(vectors, rows)))
+                closeness = np.append(closeness, self._measure(vectors, rows))
                 keys = np.append(keys, self._keys(placed, docs[rows]))
                 if len(keys) >= limit:
                     floor = np.partition(closeness, -limit)[-limit]
@@ -56,19 +54,18 @@ class Scan:
                     keys, closeness = keys[kept], closeness[kept]
         return _top(keys, self._similarity.scores(closeness), limit)
 
-    def nearest_parents(self, limit: int, mode: str) -> Steps[tuple[Array, Array]]:
+    def nearest_parents(self, limit: int, mode: str) -> tuple[Array, Array]:
         """Like `nearest` for documents with several rows, whose scores are combined by `mode`."""
         best_keys, best = np.zeros(0, np.int64), np.zeros(0)
         for placed in self._columns:
-            passes = yield from self._eligible(placed, self._meter)
+            passes = self._eligible(placed)
             keys, scores = [], []
             for docs, vectors, _, rows in _slices(placed.column, passes):
-                scores.append(self._similarity.scores((yield from self._measure(vectors, rows))))
+                scores.append(self._similarity.scores(self._measure(vectors, rows)))
                 keys.append(self._keys(placed, docs[rows]))
             parents, combined = _by_document(joined(keys), joined(scores), mode)
             best_keys, best = _top(np.append(best_keys, parents), np.append(best, combined), limit)
-            if self._meter.scanned(8 * len(placed.column.docs)):
-                yield
+            pace_elements(8 * len(placed.column.docs))
         return best_keys, best
 
     def _keys(self, placed: Placed, docs: Array) -> Array:
@@ -93,14 +90,13 @@ class Scan:
         rows: Array = eligible[chosen]
         return rows
 
-    def _measure(self, vectors: Array, rows: Array) -> Steps[Array]:
+    def _measure(self, vectors: Array, rows: Array) -> Array:
         """Return the exact closeness of some rows."""
         closeness, step = np.zeros(len(rows)), max(16, _EXACT_ELEMENTS // vectors.shape[1])
         for start in range(0, len(rows), step):
             chosen = vectors[rows[start : start + step]]
             closeness[start : start + step] = self._similarity.closeness(chosen)
-            if self._meter.scanned(chosen.size // 4):
-                yield
+            pace_elements(chosen.size // 4)
         return closeness
 
 

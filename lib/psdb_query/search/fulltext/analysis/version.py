@@ -9,7 +9,7 @@ from typing import Final
 
 import regex
 
-SOURCE_DIGEST: Final = "c3cf650f44fc"
+SOURCE_DIGEST: Final = "ece2e63c1528"
 """A digest of the code that turns documents into terms. A test fails until it is updated."""
 
 

@@ -10,11 +10,9 @@ from psdb_query.search.fulltext.index.indexer import Indexer
 from psdb_query.search.fulltext.index.levels import Level
 from psdb_query.search.fulltext.index.mappings import DocumentType, FieldTypes, TextType
 from psdb_query.search.fulltext.index.synonyms import Synonyms
-from psdb_query.search.model import Steps
 from psdb_query.search.projection import Projection, Rule, keep, omit
 from psdb_query.search.segments.builders import SegmentBuilder
 from psdb_query.search.segments.contents import SegmentedContents
-from psdb_query.search.slices import Meter
 
 
 class FullTextContents(SegmentedContents):
@@ -29,10 +27,10 @@ class FullTextContents(SegmentedContents):
     def load_synonyms(self, name: str, documents: list[Document]) -> None:
         self.synonyms[name] = Synonyms(name, self.synonyms[name].analyzer, documents)
 
-    def _add(
-        self, builder: SegmentBuilder, doc: int, document: Document, meter: Meter
-    ) -> Steps[None]:
-        return Indexer(builder, meter).add(self.root, doc, document)
+    def _add(self, builder: SegmentBuilder, doc: int, document: Document) -> int:
+        indexer = Indexer(builder)
+        indexer.add(self.root, doc, document)
+        return indexer.token_bytes
 
 
 def _projection(mapping: DocumentType) -> Projection:

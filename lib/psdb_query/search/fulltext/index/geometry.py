@@ -15,9 +15,8 @@ from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import paced
 from psdb_query.geo.geojson import on_sphere
 from psdb_query.search.arrays import Array
-from psdb_query.search.model import Steps
 from psdb_query.search.options import NUMBER_TYPES
-from psdb_query.search.slices import Meter
+from psdb_query.search.slices import pace_elements
 
 Point: TypeAlias = tuple[float, float]
 
@@ -47,36 +46,32 @@ class Shape:
     def encode(self) -> bytes:
         return _HEADER.pack(*self._bounds, self.has_area) + self.edges.tobytes()
 
-    def covers(self, points: Array, meter: Meter) -> Steps[Array]:
+    def covers(self, points: Array) -> Array:
         """Return which points, given as rows, are in the shape or on its boundary."""
         west, south, east, north = self._bounds
         xs, ys = points[:, 0], points[:, 1]
         near = np.flatnonzero((xs >= west) & (xs <= east) & (ys >= south) & (ys <= north))
         covered = np.zeros(len(points), bool)
-        covered[near] = yield from self._test(
-            _covered if self.has_area else _on_edge, points[near], meter
-        )
+        covered[near] = self._test(_covered if self.has_area else _on_edge, points[near])
         return covered
 
-    def intersects(self, other: Shape, meter: Meter) -> Steps[bool]:
+    def intersects(self, other: Shape) -> bool:
         if not self._is_near(other):
             return False
         for outer, inner in ((self, other), (other, self)):
-            if (yield from outer.covers(inner.edges.reshape(-1, 2), meter)).any():
+            if outer.covers(inner.edges.reshape(-1, 2)).any():
                 return True
-        return bool((yield from self._test(_crosses, other.edges, meter)).any())
+        return bool(self._test(_crosses, other.edges).any())
 
-    def contains(self, other: Shape, meter: Meter) -> Steps[bool]:
+    def contains(self, other: Shape) -> bool:
         if not self._is_near(other) or (other.has_area and not self.has_area):
             return False
-        if not (yield from self.covers(other._samples(), meter)).all():
+        if not self.covers(other._samples()).all():
             return False
-        if self.has_area and (yield from self._test(_crosses, other.edges, meter)).any():
+        if self.has_area and self._test(_crosses, other.edges).any():
             return False
         # The other polygon may surround a hole of this one.
-        return not (
-            other.has_area and (yield from other._test(_interior, self._samples(), meter)).any()
-        )
+        return not (other.has_area and other._test(_interior, self._samples()).any())
 
     def _samples(self) -> Array:
         """Return the endpoints and the midpoint of each edge."""
@@ -87,17 +82,14 @@ class Shape:
         a, b = self._bounds, other._bounds
         return bool(a[0] <= b[2] and b[0] <= a[2] and a[1] <= b[3] and b[1] <= a[3])
 
-    def _test(
-        self, test: Callable[[Array, Array], Array], rows: Array, meter: Meter
-    ) -> Steps[Array]:
+    def _test(self, test: Callable[[Array, Array], Array], rows: Array) -> Array:
         """Apply a test of rows against all edges, in blocks of bounded size."""
         results = np.zeros(len(rows), bool)
         block = max(1, _PAIRS_PER_BLOCK // len(self.edges))
         for start in range(0, len(rows), block):
             part = rows[start : start + block]
             results[start : start + block] = test(self.edges.T[:, None, :], part.T[:, :, None])
-            if meter.scanned(4 * len(part) * len(self.edges)):
-                yield
+            pace_elements(4 * len(part) * len(self.edges))
         return results
 
 

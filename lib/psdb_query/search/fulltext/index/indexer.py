@@ -12,6 +12,7 @@ from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.fulltext.analysis.tokenizers import TERM_LENGTH_MAX
 from psdb_query.search.fulltext.index.geometry import InvalidShapeError, parse_shape
 from psdb_query.search.fulltext.index.keywords import ENCODERS
@@ -25,7 +26,6 @@ from psdb_query.search.fulltext.index.mappings import (
     TextType,
     flattened,
 )
-from psdb_query.search.model import Steps
 from psdb_query.search.segments.builders import (
     B,
     IntegerBuilder,
@@ -35,7 +35,6 @@ from psdb_query.search.segments.builders import (
     TextBuilder,
 )
 from psdb_query.search.segments.contents import ExpansionError
-from psdb_query.search.slices import Meter
 
 TOKENS_PER_DOCUMENT_MAX: Final = 5_000_000
 """Later tokens are not indexed. N-grams can multiply the size of a document without limit."""
@@ -81,27 +80,30 @@ def _text_types(types: FieldTypes) -> Iterator[tuple[str, TextType]]:
 class Indexer:
     """Indexes one root document."""
 
-    def __init__(self, builder: SegmentBuilder, meter: Meter) -> None:
+    def __init__(self, builder: SegmentBuilder) -> None:
         self._builder = builder
-        self._meter = meter
         self._tokens = self._characters = 0
         self._long_paths: set[str] = set()
 
-    def add(self, level: Level, doc: int, document: Document) -> Steps[None]:
+    @property
+    def token_bytes(self) -> int:
+        """The approximate size of the tokens so far."""
+        return self._tokens + self._characters
+
+    def add(self, level: Level, doc: int, document: Document) -> None:
         """Raises ExpansionError."""
-        return self._fields(level, doc, level.mapping, level.prefix, document)
+        self._fields(level, doc, level.mapping, level.prefix, document)
 
     def _column(self, level: Level, path: str, kind: str, create: type[B]) -> B:
         return self._builder.column(level.number, path, kind, create)
 
     def _fields(
         self, level: Level, doc: int, mapping: DocumentType, prefix: str, document: Document
-    ) -> Steps[None]:
+    ) -> None:
         for name, field in document.items():
             types = mapping.types_of(name)
             if not types or (type(field) is list and not field):
-                if self._meter.spent(1):
-                    yield
+                pace(1)
                 continue
             path = prefix + name
             if len(path) > _SHORT_PATH and path not in self._long_paths:
@@ -109,30 +111,27 @@ class Indexer:
                 self._count_characters(len(path), path)
             for value in flattened(field) if type(field) is list else (field,):
                 if type(value) is str:
-                    yield from self._string(level, doc, path, types, value)
+                    self._string(level, doc, path, types, value)
                 elif type(value) is dict:
-                    yield from self._document(level, doc, path, types, value)
+                    self._document(level, doc, path, types, value)
                 else:
                     self._scalar(level, doc, path, types, value)
-                if self._meter.spent(3):
-                    yield
+                pace(3)
 
     def _document(
         self, level: Level, doc: int, path: str, types: FieldTypes, value: Document
-    ) -> Steps[None]:
+    ) -> None:
         if "geo" in types:
             self._geometry(level, doc, path, types["geo"], value)
         if "document" in types:
             self._column(level, path, "document", KeywordBuilder).add(doc, b"")
-            yield from self._fields(level, doc, types["document"], f"{path}.", value)
+            self._fields(level, doc, types["document"], f"{path}.", value)
         if "embeddedDocuments" in types:
             inner = level.children[path]
             child = self._builder.add_child(inner.number, level.number, doc)
-            yield from self.add(inner, child, value)
+            self.add(inner, child, value)
 
-    def _string(
-        self, level: Level, doc: int, path: str, types: FieldTypes, text: str
-    ) -> Steps[None]:
+    def _string(self, level: Level, doc: int, path: str, types: FieldTypes, text: str) -> None:
         for kind in ("token", "stringFacet"):
             if kind in types:
                 term = types[kind].normalize(text).encode()
@@ -153,11 +152,10 @@ class Indexer:
                     tokens = [token for token in batch if len(token.term) <= TERM_LENGTH_MAX]
                     terms = [token.term for token in tokens]
                     self._terms(column, path, text_type, terms, [one.position for one in tokens])
-                    if self._meter.spent(2 * len(batch) + min(len(text), 1000)):
-                        yield
+                    pace(2 * len(batch) + min(len(text), 1000))
             except MongoError:
                 # A custom analyzer exceeded a limit. A write cannot fail because of an index.
-                yield
+                pace(len(text))
 
     def _count_characters(self, count: int, path: str) -> None:
         self._characters += count
@@ -179,7 +177,7 @@ class Indexer:
         if text_type.prefix_lengths is not None:
             total = characters - total * (text_type.prefix_lengths.start - 1)
         column.add(terms, positions, total)
-        self._meter.add(10 + len(terms) + characters // 256)
+        pace(10 + len(terms) + characters // 256)
 
     def _scalar(self, level: Level, doc: int, path: str, types: FieldTypes, value: Any) -> None:
         name = type_name(value)
@@ -223,4 +221,4 @@ class Indexer:
             self._column(level, path, "latitude", NumberBuilder).add(doc, latitude)
         else:
             self._column(level, path, "shape", KeywordBuilder).add(doc, shape.encode())
-        self._meter.add(20 + 2 * len(shape.edges))
+        pace(20 + 2 * len(shape.edges))

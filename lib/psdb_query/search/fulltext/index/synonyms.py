@@ -7,10 +7,10 @@ from typing import TypeAlias
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
+from psdb_base.scheduling.pausing import pace, raise_if_interrupted
 from psdb_query.search.fulltext.analysis.tokens import Analyzer, Token
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
-from psdb_query.search.slices import Meter
 
 Words: TypeAlias = tuple[str, ...]
 
@@ -25,38 +25,41 @@ class Synonyms:
         self._groups: dict[Words, list[list[Words]]] = {}
         self._longest = 0
 
-    def prepare(self, meter: Meter) -> Steps[None]:
-        """Analyze the documents. Raises UnknownError (8) if one is invalid."""
+    def prepare(self) -> None:
+        """Analyze the documents. Raises UnknownError (8) if one is invalid.
+
+        Searches share the mapping, and one may be interrupted, so it changes only at the end.
+        """
         groups: dict[Words, list[list[Words]]] = {}
         for document in self._documents:
-            inputs, outputs = yield from self._parse(document, meter)
+            inputs, outputs = self._parse(document)
             for words in inputs:
                 groups.setdefault(words, []).append(outputs)
         if groups:
             self._groups, self._longest, self._documents = groups, max(map(len, groups)), ()
 
-    def _parse(self, document: Document, meter: Meter) -> Steps[tuple[list[Words], list[Words]]]:
+    def _parse(self, document: Document) -> tuple[list[Words], list[Words]]:
         # A document may have other fields, such as `_id`.
         options = Options(document)
         try:
             explicit = options.choice("mappingType", ("equivalent", "explicit")) == "explicit"
-            outputs = yield from self._analyze(options, "synonyms", meter)
-            inputs = (yield from self._analyze(options, "input", meter)) if explicit else outputs
+            outputs = self._analyze(options, "synonyms")
+            inputs = self._analyze(options, "input") if explicit else outputs
         except MongoError as error:
+            raise_if_interrupted()
             raise search_error(
                 f'Synonym mapping "{self._name}" has an invalid document: {error.message}'
             ) from None
         return inputs, outputs
 
-    def _analyze(self, options: Options, name: str, meter: Meter) -> Steps[list[Words]]:
+    def _analyze(self, options: Options, name: str) -> list[Words]:
         options.array(name)
         phrases = []
         for text in options.strings(name):
             words: list[str] = []
             for batch in self.analyzer.batches(text):
                 words += [token.term for token in batch]
-                if meter.spent(10 + 3 * len(batch)):
-                    yield
+                pace(10 + 3 * len(batch))
             if not words:
                 raise options.error(f'contains "{text:.200}", which has no tokens', name)
             phrases.append(tuple(words))

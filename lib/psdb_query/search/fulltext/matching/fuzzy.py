@@ -14,11 +14,10 @@ from typing import Final
 from msgspec import Struct
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array, spread
-from psdb_query.search.model import Steps
 from psdb_query.search.options import Options
 from psdb_query.search.segments.columns import TextColumn
-from psdb_query.search.slices import Meter
 
 _WIDTHS: Final = np.repeat([1, 2, 3, 4], [0xC0, 0x20, 0x10, 0x10])
 """The length of a UTF-8 character, by its first byte."""
@@ -146,8 +145,8 @@ class _Distances:
 
 
 def similar_terms(
-    column: TextColumn, term: str, fuzzy: Fuzzy, prefix_lengths: range | None, meter: Meter
-) -> Steps[list[tuple[float, bytes, int, int]]]:
+    column: TextColumn, term: str, fuzzy: Fuzzy, prefix_lengths: range | None
+) -> list[tuple[float, bytes, int, int]]:
     """Return each similar term: its negated similarity, its text and its range in the dictionary.
 
     Args:
@@ -175,8 +174,7 @@ def similar_terms(
             break
         parents, characters = trie.descend()
         trie.retain(distances.advance(parents, characters))
-        if meter.spent(100 + len(parents) // 4):
-            yield
+        pace(100 + len(parents) // 4)
         if not len(trie.low):
             break
     return found

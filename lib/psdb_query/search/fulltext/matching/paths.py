@@ -9,8 +9,9 @@ from psdb_query.search.fulltext.index.mappings import TextType
 from psdb_query.search.fulltext.matching.patterns import compile_wildcard
 from psdb_query.search.fulltext.matching.searcher import Searcher, check_clause_count
 from psdb_query.search.fulltext.matching.text_fields import TextField
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
+from psdb_query.search.slices import pace_elements
 
 
 class Path(Struct, frozen=True):
@@ -47,7 +48,7 @@ def parse_plain_paths(options: Options) -> list[str]:
     return paths
 
 
-def expand(searcher: Searcher, paths: list[Path], kinds: tuple[str, ...]) -> Steps[list[Path]]:
+def expand(searcher: Searcher, paths: list[Path], kinds: tuple[str, ...]) -> list[Path]:
     """Replace each wildcard with the paths that have a column of one of the kinds."""
     expanded = []
     for path in paths:
@@ -61,8 +62,7 @@ def expand(searcher: Searcher, paths: list[Path], kinds: tuple[str, ...]) -> Ste
             ):
                 expanded.append(Path(name))
                 check_clause_count(len(expanded))
-            if searcher.meter.scanned(len(searcher.live) // 8):
-                yield
+            pace_elements(len(searcher.live) // 8)
     return expanded
 
 
@@ -78,10 +78,9 @@ def text_field(searcher: Searcher, path: Path) -> TextField:
     return TextField(searcher, path.text, multi_kind(path.multi), text_type.multi[path.multi])
 
 
-def text_fields(searcher: Searcher, paths: list[Path]) -> Steps[list[TextField]]:
+def text_fields(searcher: Searcher, paths: list[Path]) -> list[TextField]:
     fields = []
-    for path in (yield from expand(searcher, paths, ("string",))):
+    for path in expand(searcher, paths, ("string",)):
         fields.append(text_field(searcher, path))
-        if searcher.meter.scanned(len(searcher.live) // 8):
-            yield
+        pace_elements(len(searcher.live) // 8)
     return fields

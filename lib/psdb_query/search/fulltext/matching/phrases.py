@@ -11,10 +11,9 @@ from itertools import accumulate
 from typing import Final
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array, distinct
 from psdb_query.search.fulltext.matching.postings import POSITION_BITS, POSITION_MASK
-from psdb_query.search.model import Steps
-from psdb_query.search.slices import Meter
 
 _FEW_DOCUMENTS: Final = 16
 """For so few, a step on arrays takes longer than one in each document."""
@@ -23,12 +22,8 @@ _TOGETHER_TERMS_MAX: Final = 1 << _SLOT_BITS
 _INFINITY: Final = 2**63 - 1
 
 
-def windows(
-    positions: list[list[int]], offsets: list[int]
-) -> Iterator[tuple[int, list[int]] | None]:
+def windows(positions: list[list[int]], offsets: list[int]) -> Iterator[tuple[int, list[int]]]:
     """Yield each locally closest arrangement of the terms: the moves it needs, and its positions.
-
-    None is yielded for each other arrangement, so that the caller can pause.
 
     Args:
         positions: The ascending positions of each term in the document. None may be empty.
@@ -66,7 +61,8 @@ def windows(
         # The window shrinks for as long as its first term can advance and remain the first.
         while (more := advance(first) and separate()) and (starts := origins())[first] <= second:
             best = min(best, (max(starts) - starts[first], list(current)))
-            yield None
+            pace(4 * len(offsets))
+        pace(4 * len(offsets))
         yield best
 
 
@@ -143,9 +139,7 @@ def _near_documents(occurrences: list[Array], offsets: list[int], slop: int) -> 
     return distinct(anchors >> POSITION_BITS)
 
 
-def sloppy_counts(
-    occurrences: list[Array], offsets: list[int], slop: int, meter: Meter
-) -> Steps[tuple[Array, Array]]:
+def sloppy_counts(occurrences: list[Array], offsets: list[int], slop: int) -> tuple[Array, Array]:
     """Return the documents that contain a phrase, and its occurrences weighted by closeness.
 
     Args:
@@ -156,10 +150,9 @@ def sloppy_counts(
     unfinished = np.arange(len(docs))
     if len(docs) > _FEW_DOCUMENTS and len(offsets) <= _TOGETHER_TERMS_MAX:
         walks = _Walks(occurrences, offsets, docs)
-        for indexes, moves in walks.steps():
-            counts[indexes] += (moves <= slop) / (1 + moves)
-            if meter.spent(100 + len(walks.indexes) * len(offsets) // 8):
-                yield
+        for indexes, needed in walks.steps():
+            counts[indexes] += (needed <= slop) / (1 + needed)
+            pace(100 + len(walks.indexes) * len(offsets) // 8)
             if len(walks.indexes) <= _FEW_DOCUMENTS:
                 break
         unfinished = walks.indexes
@@ -171,12 +164,9 @@ def sloppy_counts(
             for found, listed in zip(occurrences, ranges, strict=True)
         ]
         count = 0.0
-        for window in windows(positions, offsets):
-            if window is not None and window[0] <= slop:
-                count += 1 / (1 + window[0])
-            if meter.spent(4 * len(offsets)):
-                yield
+        for moves, _ in windows(positions, offsets):
+            if moves <= slop:
+                count += 1 / (1 + moves)
         counts[index] = count
-        if meter.spent(len(offsets)):
-            yield
+        pace(len(offsets))
     return docs[counts > 0], counts[counts > 0]

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Iterator
 from typing import Final, TypeAlias
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array, joined, spread
 from psdb_query.search.fulltext.matching.fuzzy import Fuzzy, similar_terms
 from psdb_query.search.fulltext.matching.patterns import Pattern
-from psdb_query.search.model import Steps
 from psdb_query.search.segments.columns import TextColumn
 from psdb_query.search.segments.snapshot import Placed
-from psdb_query.search.slices import BATCH, Meter
+from psdb_query.search.slices import BATCH, pace_elements
 
 POSITION_BITS: Final = 32
 """An occurrence is a document number and a position in one integer, so that a phrase is an
@@ -34,10 +34,9 @@ class FieldPostings:
         token_count: The number of their tokens.
     """
 
-    def __init__(self, columns: list[Placed], prefix_lengths: range | None, meter: Meter) -> None:
+    def __init__(self, columns: list[Placed], prefix_lengths: range | None) -> None:
         self._columns = columns
         self._prefix_lengths = prefix_lengths
-        self._meter = meter
         self._located: dict[str, _Ranges] = {}
         self._bases = [placed.base for placed in columns]
         statistics = [placed.view.statistics(placed.level, placed.column) for placed in columns]
@@ -53,7 +52,7 @@ class FieldPostings:
                 low, high = (dictionary.with_prefix if lengths else dictionary.locate)(encoded)
                 if low < high:
                     ranges.append((placed, low, high))
-            self._meter.add(10 * len(self._columns))
+            pace(10 * len(self._columns))
         return self._located[term]
 
     def _collect(self, terms: Iterable[str], *, with_positions: bool) -> Array:
@@ -73,7 +72,7 @@ class FieldPostings:
                     if column.positions is not None:
                         found |= column.positions.read(*span)[live]
                 parts.append(found)
-                self._meter.add(10, elements=len(docs))
+                pace_elements(len(docs))
         return np.sort(joined(parts)) if term_count > 1 else joined(parts)
 
     def documents(self, terms: Iterable[str]) -> Array:
@@ -97,17 +96,14 @@ class FieldPostings:
                 lengths[start:stop] = column.lengths.read()[entries]
         return lengths
 
-    def similar(self, term: str, fuzzy: Fuzzy) -> Steps[Iterator[tuple[str, float]]]:
+    def similar(self, term: str, fuzzy: Fuzzy) -> Iterator[tuple[str, float]]:
         """Return the terms within the edit distance with their similarity, the highest first."""
         found: dict[tuple[float, bytes], _Ranges] = {}
         for placed in self._columns:
-            similar = yield from similar_terms(
-                placed.column, term, fuzzy, self._prefix_lengths, self._meter
-            )
+            similar = similar_terms(placed.column, term, fuzzy, self._prefix_lengths)
             for rank, text, low, high in similar:
                 found.setdefault((rank, text), []).append((placed, low, high))
-            if self._meter.spent(len(similar)):
-                yield
+            pace(len(similar))
 
         def in_order() -> Iterator[tuple[str, float]]:
             for rank, text in sorted(found):
@@ -116,17 +112,15 @@ class FieldPostings:
 
         return in_order()
 
-    def mark_between(self, low: bytes, high: bytes, mask: Array) -> Steps[None]:
+    def mark_between(self, low: bytes, high: bytes, mask: Array) -> None:
         """Mark the documents that have a term from `low` up to, but excluding, `high`."""
         for placed in self._columns:
             column: TextColumn = placed.column
             first, last = column.dictionary.locate(low)[0], column.dictionary.locate(high)[0]
             if first < last:
-                yield from self._mark(
-                    placed, column.occurrences.read(*column.span(first, last)), mask
-                )
+                self._mark(placed, column.occurrences.read(*column.span(first, last)), mask)
 
-    def mark_matching(self, pattern: Pattern, mask: Array) -> Steps[None]:
+    def mark_matching(self, pattern: Pattern, mask: Array) -> None:
         """Mark the documents that have a term that matches a pattern."""
         for placed in self._columns:
             column: TextColumn = placed.column
@@ -135,14 +129,12 @@ class FieldPostings:
                 work = pattern.work
                 ranges, at, steps = _match_batch(column, pattern, at, min(at + BATCH, end))
                 if ranges:
-                    yield from self._mark(placed, _documents_in(column, ranges), mask)
-                if self._meter.spent(steps + 3 * (pattern.work - work)):
-                    yield
+                    self._mark(placed, _documents_in(column, ranges), mask)
+                pace(steps + 3 * (pattern.work - work))
 
-    def _mark(self, placed: Placed, docs: Array, mask: Array) -> Steps[None]:
+    def _mark(self, placed: Placed, docs: Array, mask: Array) -> None:
         mask[placed.base :][docs[placed.live(docs)]] = True
-        if self._meter.scanned(len(docs)):
-            yield
+        pace_elements(len(docs))
 
 
 def _match_batch(

@@ -8,12 +8,12 @@ from typing import Final, TypeAlias
 from psdb_base.numpy_import import np
 from psdb_query.search.arrays import Array, runs
 from psdb_query.search.fulltext.matching.matches import Matches, constant
-from psdb_query.search.fulltext.matching.searcher import Clause, Searcher, ready
-from psdb_query.search.model import Steps
+from psdb_query.search.fulltext.matching.searcher import Searcher
 from psdb_query.search.options import Options
+from psdb_query.search.slices import pace_elements
 
-Rescore: TypeAlias = Callable[[Searcher, Matches], Clause]
-_Expression: TypeAlias = Callable[[Searcher, Matches], Steps[Array]]
+Rescore: TypeAlias = Callable[[Searcher, Matches], Matches]
+_Expression: TypeAlias = Callable[[Searcher, Matches], Array]
 
 _EXPRESSIONS: Final = ("add", "constant", "gauss", "log", "log1p", "multiply", "path", "score")
 _EXPRESSION_NODES_MAX: Final = 100
@@ -21,7 +21,7 @@ _EXPRESSION_NODES_MAX: Final = 100
 
 def parse_score(parent: Options, name: str = "score") -> Rescore:
     if not parent.has(name):
-        return lambda _, matches: ready(matches)
+        return lambda _, matches: matches
     with parent.child(name) as options:
         kind = options.one_of(("boost", "constant", "function"))
         if kind == "function":
@@ -29,47 +29,45 @@ def parse_score(parent: Options, name: str = "score") -> Rescore:
         with options.child(kind) as modifier:
             if kind == "constant":
                 score = modifier.number("value", low=0)
-                return lambda _, matches: ready(constant(matches.docs, "constant score", score))
+                return lambda _, matches: constant(matches.docs, "constant score", score)
             if modifier.one_of(("value", "path")) == "value":
                 factor = modifier.positive("value")
-                return lambda _, matches: ready(matches.boosted(factor))
+                return lambda _, matches: matches.boosted(factor)
             field = _field(modifier.string("path"), modifier.number("undefined", 0))
             return _function(_folded(np.multiply, [field, _relevance]))
 
 
 def _function(expression: _Expression) -> Rescore:
-    def rescore(searcher: Searcher, matches: Matches) -> Clause:
-        values = yield from expression(searcher, matches)
+    def rescore(searcher: Searcher, matches: Matches) -> Matches:
+        values = expression(searcher, matches)
         # A negative or undefined result, such as the logarithm of 0, scores 0.
         return matches.rescored(np.where(values > 0, values, 0), "function score, from:")
 
     return rescore
 
 
-def _relevance(searcher: Searcher, matches: Matches) -> Steps[Array]:
-    if searcher.meter.scanned(len(matches.docs)):
-        yield
+def _relevance(_searcher: Searcher, matches: Matches) -> Array:
+    pace_elements(len(matches.docs))
     return matches.scores.astype(float)
 
 
 def _field(path: str, undefined: float) -> _Expression:
     """Return the value of a numeric field, or the smallest if it has several."""
 
-    def evaluate(searcher: Searcher, matches: Matches) -> Steps[Array]:
+    def evaluate(searcher: Searcher, matches: Matches) -> Array:
         results = np.full(len(matches.docs), undefined)
         docs, values = searcher.entries(path, "number", searcher.mask(matches.docs))
         starts = runs(docs)
         results[np.searchsorted(matches.docs, docs[starts])] = np.fmin.reduceat(values, starts)
-        if searcher.meter.scanned(len(searcher.live) + len(docs)):
-            yield
+        pace_elements(len(searcher.live) + len(docs))
         return results
 
     return evaluate
 
 
 def _mapped(function: Callable[[Array], Array], operand: _Expression) -> _Expression:
-    def evaluate(searcher: Searcher, matches: Matches) -> Steps[Array]:
-        values = yield from operand(searcher, matches)
+    def evaluate(searcher: Searcher, matches: Matches) -> Array:
+        values = operand(searcher, matches)
         with np.errstate(all="ignore"):
             return function(values)
 
@@ -77,10 +75,10 @@ def _mapped(function: Callable[[Array], Array], operand: _Expression) -> _Expres
 
 
 def _folded(function: Callable[[Array, Array], Array], operands: list[_Expression]) -> _Expression:
-    def evaluate(searcher: Searcher, matches: Matches) -> Steps[Array]:
-        total = yield from operands[0](searcher, matches)
+    def evaluate(searcher: Searcher, matches: Matches) -> Array:
+        total = operands[0](searcher, matches)
         for operand in operands[1:]:
-            values = yield from operand(searcher, matches)
+            values = operand(searcher, matches)
             with np.errstate(all="ignore"):
                 total = function(total, values)
         return total

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from itertools import chain, islice
 from typing import Final, TypeAlias
 
 from msgspec import Struct, field
@@ -10,6 +11,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array, distinct, joined
 from psdb_query.search.fulltext.analysis.tokens import Analyzer, Token
 from psdb_query.search.fulltext.index.contents import FullTextContents
@@ -21,15 +23,14 @@ from psdb_query.search.fulltext.matching.matches import (
     detail,
     single_precision,
 )
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.model import search_error
 from psdb_query.search.segments.snapshot import Placed, Snapshot
-from psdb_query.search.slices import Meter
+from psdb_query.search.slices import pace_elements
 
 CLAUSES_MAX: Final = 1024
 _SPARSE_RATIO: Final = 16
 
-Clause: TypeAlias = Steps[Matches]
-Operator: TypeAlias = "Callable[[Searcher], Clause]"
+Operator: TypeAlias = "Callable[[Searcher], Matches]"
 
 
 class Phrase(Struct, frozen=True):
@@ -91,7 +92,6 @@ class Searcher(Struct, frozen=True):
     is_partial: bool = False
     facet: str | None = None
     excludes: bool = False
-    meter: Meter = field(default_factory=Meter)
     clauses: ClauseCounter = field(default_factory=ClauseCounter)
     sought: Sought = field(default_factory=Sought)
 
@@ -140,7 +140,7 @@ class Searcher(Struct, frozen=True):
         """Return the matches of a clause that must not restrict the result."""
         return NO_MATCHES if self.excludes else self.everything()
 
-    def analyze(self, analyzer: Analyzer, text: str) -> Steps[list[Token]]:
+    def analyze(self, analyzer: Analyzer, text: str) -> list[Token]:
         """Return the tokens of a query string."""
         if analyzer.shortcut and (terms := analyzer.shortcut(text)) is not None:
             check_clause_count(len(terms))
@@ -149,43 +149,50 @@ class Searcher(Struct, frozen=True):
         for batch in analyzer.batches(text):
             tokens += batch
             check_clause_count(len(tokens))
-            if self.meter.spent(3 * len(batch) + min(len(text), 1000)):
-                yield
+            pace(3 * len(batch) + min(len(text), 1000))
         return tokens
 
-    def any_of(self, clauses: Iterable[Clause]) -> Clause:
-        listed = list(clauses)
-        return listed[0] if len(listed) == 1 else self.combine(should=listed)
+    def any_of(self, clauses: Iterable[Matches]) -> Matches:
+        return _unless_single(clauses, lambda several: self.combine(should=several))
 
-    def all_of(self, clauses: Iterable[Clause]) -> Clause:
-        listed = list(clauses)
-        return listed[0] if len(listed) == 1 else self.combine(must=listed)
+    def all_of(self, clauses: Iterable[Matches]) -> Matches:
+        return _unless_single(clauses, lambda several: self.combine(must=several))
 
     def combine(
         self,
         *,
-        must: Iterable[Clause] = (),
-        filters: Iterable[Clause] = (),
-        should: Iterable[Clause] = (),
-        must_not: Iterable[Clause] = (),
+        must: Iterable[Matches] = (),
+        filters: Iterable[Matches] = (),
+        should: Iterable[Matches] = (),
+        must_not: Iterable[Matches] = (),
         minimum_should: int = 0,
-    ) -> Clause:
-        """Evaluate a Boolean query. Without a required clause, one `should` clause must match."""
+    ) -> Matches:
+        """Evaluate a Boolean query. Without a required clause, one `should` clause must match.
+
+        Pass iterators that evaluate each clause on demand, here and to `any_of` and `all_of`. A
+        list would hold the matches of all clauses at once, and each may have every document.
+        """
         groups = {"must": must, "filter": filters, "should": should, "mustNot": must_not}
         tally = _Tally(len(self.live))
         parts = []
         for occurrence, clauses in groups.items():
-            for clause in clauses:
-                matches = yield from clause
+            for matches in clauses:
                 tally.add(occurrence, matches)
                 if self.explains and occurrence in ("must", "should"):
                     parts.append(matches)
-                if self.meter.scanned(len(matches.docs)):
-                    yield
+                pace_elements(len(matches.docs))
         docs, sums = tally.result(minimum_should)
-        if self.meter.scanned(len(docs)):
-            yield
+        pace_elements(len(docs))
         return _summed(docs, sums, parts) if len(docs) else NO_MATCHES
+
+
+def _unless_single(
+    clauses: Iterable[Matches], combine: Callable[[Iterable[Matches]], Matches]
+) -> Matches:
+    """Combine clauses, but return a single one as it is, so that its score details have no sum."""
+    rest = iter(clauses)
+    first = list(islice(rest, 2))
+    return first[0] if len(first) == 1 else combine(chain(first, rest))
 
 
 class _Tally:
@@ -245,16 +252,10 @@ def _summed(docs: Array, sums: Array, parts: list[Matches]) -> Matches:
     return Matches(docs, scores, explain)
 
 
-def ready(matches: Matches) -> Clause:
-    """Return a clause whose matches are already known."""
-    yield from ()
-    return matches
-
-
-def each_path(paths: list[str], match: Callable[[Searcher, str], Clause]) -> Operator:
+def each_path(paths: list[str], match: Callable[[Searcher, str], Matches]) -> Operator:
     """Return an operator that sums the matches in several fields."""
 
-    def run(searcher: Searcher) -> Clause:
+    def run(searcher: Searcher) -> Matches:
         searcher.clauses.add(len(paths))
         return searcher.any_of(match(searcher, path) for path in paths)
 

@@ -10,6 +10,7 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array, counted, distinct, is_among, runs
 from psdb_query.search.fulltext.index.mappings import TextType
 from psdb_query.search.fulltext.matching import phrases
@@ -17,8 +18,9 @@ from psdb_query.search.fulltext.matching.fuzzy import Fuzzy
 from psdb_query.search.fulltext.matching.matches import NO_MATCHES, Matches, constant, detail
 from psdb_query.search.fulltext.matching.patterns import Pattern
 from psdb_query.search.fulltext.matching.postings import POSITION_BITS, POSITION_MASK, FieldPostings
-from psdb_query.search.fulltext.matching.searcher import Clause, Phrase, Searcher, ready
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.fulltext.matching.searcher import Phrase, Searcher
+from psdb_query.search.model import search_error
+from psdb_query.search.slices import pace_elements
 
 K1: Final = 1.2
 B: Final = 0.75
@@ -42,9 +44,7 @@ class TextField:
         self.path = path
         self.type = text_type
         self._name = f"$type:{kind}/{path}"
-        self._postings = FieldPostings(
-            searcher.columns(path, kind), text_type.prefix_lengths, searcher.meter
-        )
+        self._postings = FieldPostings(searcher.columns(path, kind), text_type.prefix_lengths)
         self._doc_count = self._postings.doc_count
 
     def document_frequency(self, term: str) -> int:
@@ -54,7 +54,7 @@ class TextField:
         ratio = (self._doc_count - frequency + 0.5) / (frequency + 0.5)
         return float(np.float32(math.log(1 + ratio)))
 
-    def term(self, *variants: str, frequency: int | None = None, boost: float = 1.0) -> Clause:
+    def term(self, *variants: str, frequency: int | None = None, boost: float = 1.0) -> Matches:
         """Match a term, or several variants that are scored as one term.
 
         Args:
@@ -65,57 +65,52 @@ class TextField:
         if frequency is None:
             several = len(variants) > 1
             frequency = max(map(self.document_frequency, variants)) if several else len(docs)
-        if self.searcher.meter.spent(100 + len(docs) // 8):
-            yield
+        pace(100 + len(docs) // 8)
         return self.score(docs, counts, [frequency], "|".join(variants), boost)
 
-    def fuzzy(self, term: str, fuzzy: Fuzzy) -> Clause:
+    def fuzzy(self, term: str, fuzzy: Fuzzy) -> Matches:
         """Match the most similar terms. They share one IDF, so that rare typos do not win."""
         expansions: list[tuple[str, float]] = []
         highest = 0
-        for other, similarity in (yield from self._postings.similar(term, fuzzy)):
+        for other, similarity in self._postings.similar(term, fuzzy):
             if frequency := self.document_frequency(other):
                 highest = max(highest, frequency)
                 expansions.append((other, max(similarity, 0)))
                 if len(expansions) == fuzzy.max_expansions:
                     break
-            if self.searcher.meter.spent(1):
-                yield
-        clauses = [self.term(other, frequency=highest, boost=boost) for other, boost in expansions]
-        return (yield from self.searcher.any_of(clauses))
+            pace(1)
+        clauses = (self.term(other, frequency=highest, boost=boost) for other, boost in expansions)
+        return self.searcher.any_of(clauses)
 
-    def pattern(self, pattern: Pattern) -> Clause:
+    def pattern(self, pattern: Pattern) -> Matches:
         prefix, is_whole = pattern.prefix
         if is_whole:
             return self.between(prefix.encode(), prefix.encode() + b"\0")
         return self._constant(pattern.matches, partial(self._postings.mark_matching, pattern))
 
-    def between(self, low: bytes, high: bytes) -> Clause:
+    def between(self, low: bytes, high: bytes) -> Matches:
         """Match the terms whose UTF-8 is at least `low` and less than `high`."""
         mark = partial(self._postings.mark_between, low, high)
         return self._constant(lambda term: low <= term.encode() < high, mark)
 
-    def _constant(
-        self, test: Callable[[str], bool], mark: Callable[[Array], Steps[None]]
-    ) -> Clause:
+    def _constant(self, test: Callable[[str], bool], mark: Callable[[Array], None]) -> Matches:
         self.searcher.sought.tests.append(test)
         mask = self.searcher.mask()
-        yield from mark(mask)
+        mark(mask)
         return constant(np.flatnonzero(mask), self._name)
 
     def require_positions(self) -> None:
         if not self.type.records("positions"):
             raise search_error(f"Path '{self.path}' needs to be indexed with positions")
 
-    def phrase(self, phrase: Phrase) -> Clause:
+    def phrase(self, phrase: Phrase) -> Matches:
         if len(phrase.slots) <= 1:
-            return self.term(*phrase.slots[0][1]) if phrase.slots else ready(NO_MATCHES)
+            return self.term(*phrase.slots[0][1]) if phrase.slots else NO_MATCHES
         self.require_positions()
         self.searcher.sought.phrases.add(phrase)
         return self._phrase(phrase)
 
-    def _phrase(self, phrase: Phrase) -> Clause:
-        meter = self.searcher.meter
+    def _phrase(self, phrase: Phrase) -> Matches:
         by_terms: dict[tuple[str, ...], Array] = {}
         frequencies: list[int] = []
         common: Array | None = None
@@ -129,28 +124,24 @@ class TextField:
                 found = common = found if common is None else common[is_among(common, found)]
             if not len(found):
                 return NO_MATCHES
-            if meter.scanned(4 * len(found)):
-                yield
+            pace_elements(4 * len(found))
         offsets = [offset for offset, _ in phrase.slots]
         if common is None:
             occurrences = [by_terms[terms] for _, terms in phrase.slots]
-            docs, counts = yield from phrases.sloppy_counts(
-                occurrences, offsets, phrase.slop, meter
-            )
+            docs, counts = phrases.sloppy_counts(occurrences, offsets, phrase.slop)
         else:
             docs, counts = counted((common + offsets[0]) >> POSITION_BITS)
         words = " ".join("|".join(terms) for _, terms in phrase.slots)
         return self.score(docs, counts, frequencies, f'"{words}"')
 
-    def positions(self, term: str) -> Steps[dict[int, list[int]]]:
+    def positions(self, term: str) -> dict[int, list[int]]:
         """Return the positions of a term by document."""
         found = self._postings.occurrences([term])
         docs, positions = found >> POSITION_BITS, found & POSITION_MASK
         by_doc = {}
         for start, end in pairwise([*runs(docs).tolist(), len(docs)]):
             by_doc[int(docs[start])] = positions[start:end].tolist()
-            if self.searcher.meter.spent(1):
-                yield
+            pace(1)
         return by_doc
 
     def score(

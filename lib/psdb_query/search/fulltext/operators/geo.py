@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array, distinct
 from psdb_query.search.fulltext.index.geometry import (
     InvalidShapeError,
@@ -14,12 +15,12 @@ from psdb_query.search.fulltext.index.geometry import (
     meters_from,
     parse_shape,
 )
-from psdb_query.search.fulltext.matching.matches import constant
+from psdb_query.search.fulltext.matching.matches import Matches, constant
 from psdb_query.search.fulltext.matching.paths import parse_plain_paths
-from psdb_query.search.fulltext.matching.searcher import Clause, Operator, Searcher, each_path
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.fulltext.matching.searcher import Operator, Searcher, each_path
+from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
-from psdb_query.search.slices import Meter
+from psdb_query.search.slices import pace_elements
 
 
 def _parse_geometry(parent: Options, name: str, allowed: tuple[str, ...] | None = None) -> Shape:
@@ -50,7 +51,7 @@ def stored_points(searcher: Searcher, path: str) -> tuple[Array, Array]:
     return docs, np.column_stack((longitudes, latitudes))
 
 
-def _parse_region(options: Options) -> Callable[[Array, Meter], Steps[Array]]:
+def _parse_region(options: Options) -> Callable[[Array], Array]:
     kind = options.one_of(("box", "circle", "geometry"))
     if kind == "geometry":
         return _parse_geometry(options, kind, ("Polygon", "MultiPolygon")).covers
@@ -61,9 +62,8 @@ def _parse_region(options: Options) -> Callable[[Array, Meter], Steps[Array]]:
             west, south = parse_point(region, "bottomLeft")
             east, north = parse_point(region, "topRight")
 
-    def covers(points: Array, meter: Meter) -> Steps[Array]:
-        if meter.scanned(4 * len(points)):
-            yield
+    def covers(points: Array) -> Array:
+        pace_elements(4 * len(points))
         if kind == "circle":
             return meters_from(center, points) <= radius
         xs, ys = points.T
@@ -77,9 +77,9 @@ def _parse_region(options: Options) -> Callable[[Array, Meter], Steps[Array]]:
 def parse_geo_within(options: Options) -> Operator:
     paths, covers = parse_plain_paths(options), _parse_region(options)
 
-    def match(searcher: Searcher, path: str) -> Clause:
+    def match(searcher: Searcher, path: str) -> Matches:
         docs, points = stored_points(searcher, path)
-        within = yield from covers(points, searcher.meter)
+        within = covers(points)
         return constant(distinct(docs[within]), f"geoWithin({path})")
 
     return each_path(paths, match)
@@ -94,16 +94,16 @@ def parse_geo_shape(options: Options) -> Operator:
             "must be a Polygon or a MultiPolygon for the relation within", "geometry"
         )
 
-    def relates(shape: Shape, meter: Meter) -> Steps[bool]:
+    def relates(shape: Shape) -> bool:
         if relation == "contains":
-            return shape.contains(query, meter)
-        return (query.contains if relation == "within" else query.intersects)(shape, meter)
+            return shape.contains(query)
+        return (query.contains if relation == "within" else query.intersects)(shape)
 
-    def match(searcher: Searcher, path: str) -> Clause:
+    def match(searcher: Searcher, path: str) -> Matches:
         point_docs, points = stored_points(searcher, path)
         if not searcher.level.types_at(path)["geo"].index_shapes:
             raise search_error(f"Path '{path}' needs to be indexed as geo with indexShapes=true")
-        points_related = yield from query.covers(points, searcher.meter)
+        points_related = query.covers(points)
         if relation == "contains":
             points_related &= (query.edges.reshape(-1, 2) == query.edges[0, :2]).all()
         some, not_all = (
@@ -112,10 +112,9 @@ def parse_geo_shape(options: Options) -> Operator:
         for placed in searcher.columns(path, "shape"):
             shapes = placed.column.dictionary.load()
             for doc, ordinal in zip(*placed.entries(), strict=True):
-                related = yield from relates(decode_shape(shapes[ordinal]), searcher.meter)
+                related = relates(decode_shape(shapes[ordinal]))
                 (some if related else not_all)[doc] = True
-                if searcher.meter.spent(5):
-                    yield
+                pace(5)
         found = {"within": some & ~not_all, "disjoint": not_all & ~some}.get(relation, some)
         return constant(np.flatnonzero(found), f"geoShape({path})")
 

@@ -7,11 +7,12 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Final
 
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.fulltext.index.mappings import flattened
+from psdb_query.search.fulltext.matching.matches import Matches
 from psdb_query.search.fulltext.matching.paths import Path, text_field
-from psdb_query.search.fulltext.matching.searcher import Clause, Operator, Searcher
+from psdb_query.search.fulltext.matching.searcher import Operator, Searcher
 from psdb_query.search.fulltext.matching.text_fields import TextField
-from psdb_query.search.model import Steps
 from psdb_query.search.options import Options
 
 _TERMS_MAX: Final = 25
@@ -28,40 +29,37 @@ def _values(document: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, A
                 yield prefix + name, value
 
 
-def _term_counts(field: TextField, texts: list[str]) -> Steps[Counter[str]]:
+def _term_counts(field: TextField, texts: list[str]) -> Counter[str]:
     terms: list[str] = []
     for text in texts:
         for batch in field.type.search_analyzer.batches(text):
             terms += [token.term for token in batch]
             if len(terms) >= _TOKENS_EXAMINED_MAX:
                 return Counter(terms[:_TOKENS_EXAMINED_MAX])
-            if field.searcher.meter.spent(3 * len(batch) + min(len(text), 1000)):
-                yield
+            pace(3 * len(batch) + min(len(text), 1000))
     return Counter(terms)
 
 
 def parse_more_like_this(options: Options) -> Operator:
     examples = [like.raw for like in options.children("like", options.one_or_more("like"))]
 
-    def run(searcher: Searcher) -> Clause:
+    def run(searcher: Searcher) -> Matches:
         texts: dict[str, list[str]] = {}
         for example in examples:
             for path, value in _values(example):
                 if type(value) is str and searcher.columns(path, "string"):
                     texts.setdefault(path, []).append(value)
-                if searcher.meter.spent(1):
-                    yield
+                pace(1)
         fields = {}
         ranked = []
         for path, values in texts.items():
             field = fields[path] = text_field(searcher, Path(path))
-            for term, count in (yield from _term_counts(field, values)).items():
+            for term, count in _term_counts(field, values).items():
                 if frequency := field.document_frequency(term):
                     ranked.append((-count * field.idf(frequency), path, term))
-                if searcher.meter.spent(1):
-                    yield
+                pace(1)
         best = heapq.nsmallest(_TERMS_MAX, ranked)
         searcher.clauses.add(max(len(best), 1))
-        return (yield from searcher.any_of(fields[path].term(term) for _, path, term in best))
+        return searcher.any_of(fields[path].term(term) for _, path, term in best)
 
     return run

@@ -11,7 +11,7 @@ from psdb_query.search.arrays import runs
 from psdb_query.search.fulltext.index.levels import Level
 from psdb_query.search.fulltext.matching.matches import Matches, detail, single_precision
 from psdb_query.search.fulltext.matching.scores import Rescore, parse_score
-from psdb_query.search.fulltext.matching.searcher import Clause, Operator, Searcher, ready
+from psdb_query.search.fulltext.matching.searcher import Operator, Searcher
 from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
 
@@ -38,11 +38,11 @@ def parse_compound(options: Options, parse: ParseOperator) -> Operator:
         raise options.error(f"must contain at least one of [{', '.join(_OCCURRENCES)}]")
     minimum = options.integer("minimumShouldMatch", 0, high=len(should))
 
-    def run(searcher: Searcher) -> Clause:
+    def run(searcher: Searcher) -> Matches:
         only_excludes = not (must or filters or should)
         return searcher.combine(
             must=(clause(searcher) for clause in must),
-            filters=[ready(searcher.everything())]
+            filters=[searcher.everything()]
             if only_excludes
             else (clause(searcher) for clause in filters),
             should=(clause(searcher) for clause in should),
@@ -72,9 +72,9 @@ def parse_embedded_document(options: Options, parse: ParseOperator) -> Operator:
     path, inner = options.string("path"), parse(options.child("operator"))
     aggregate, rescore = _parse_embedded_score(options)
 
-    def run(searcher: Searcher) -> Clause:
+    def run(searcher: Searcher) -> Matches:
         level = embedded_level(searcher.level, path)
-        children = yield from inner(searcher.at(level))
+        children = inner(searcher.at(level))
         parents = searcher.at(level).ancestors(children.docs, searcher.level)
         starts = runs(parents)
         counts = np.diff(starts, append=len(parents))
@@ -87,7 +87,7 @@ def parse_embedded_document(options: Options, parse: ParseOperator) -> Operator:
             description = f"{aggregate} of {counts[at]} embedded documents, of which the best is:"
             return detail(scores[at], description, [children.explain(best)])
 
-        return (yield from rescore(searcher, Matches(parents[starts], scores, explain)))
+        return rescore(searcher, Matches(parents[starts], scores, explain))
 
     return run
 
@@ -95,13 +95,13 @@ def parse_embedded_document(options: Options, parse: ParseOperator) -> Operator:
 def _within_ancestor(inner: Operator, is_wanted: Callable[[Level], bool], what: str) -> Operator:
     """Match the embedded documents whose ancestor matches, with the ancestor's score."""
 
-    def run(searcher: Searcher) -> Clause:
+    def run(searcher: Searcher) -> Matches:
         ancestor = searcher.level.parent
         while ancestor is not None and not is_wanted(ancestor):
             ancestor = ancestor.parent
         if ancestor is None:
             raise search_error(f"{what} requires a returnScope or an embeddedDocument below it")
-        found = yield from inner(searcher.at(ancestor))
+        found = inner(searcher.at(ancestor))
         docs = searcher.everything().docs
         owners = searcher.ancestors(docs, ancestor)
         kept = searcher.at(ancestor).mask(found.docs)[owners]

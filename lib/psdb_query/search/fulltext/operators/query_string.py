@@ -12,23 +12,19 @@ from typing import Final, TypeAlias
 
 from psdb_base.errors import MongoError
 from psdb_base.possessive import any_number_of
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.fulltext.matching.fuzzy import Fuzzy
-from psdb_query.search.fulltext.matching.matches import NO_MATCHES
+from psdb_query.search.fulltext.matching.matches import NO_MATCHES, Matches
 from psdb_query.search.fulltext.matching.paths import Path, text_field
 from psdb_query.search.fulltext.matching.patterns import compile_regexp, compile_wildcard
-from psdb_query.search.fulltext.matching.searcher import (
-    Clause,
-    Operator,
-    Searcher,
-    check_clause_count,
-    ready,
-)
+from psdb_query.search.fulltext.matching.searcher import Operator, Searcher, check_clause_count
 from psdb_query.search.fulltext.matching.text_fields import TextField
 from psdb_query.search.fulltext.operators.text import analyze, as_phrase, word_clauses
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
 
-_Node: TypeAlias = Callable[[Searcher], Steps[Clause | None]]
+_Clause: TypeAlias = Callable[[], Matches]
+_Node: TypeAlias = Callable[[Searcher], _Clause | None]
 """Prepares a clause. It returns None if only stop words are left, which drops the clause."""
 
 _DEPTH_MAX: Final = 50
@@ -62,9 +58,9 @@ def parse_query_string(options: Options) -> Operator:
         raise options.error(f"cannot be longer than {_LENGTH_MAX} characters", "query")
     root = _Parser(query).parse(path)
 
-    def run(searcher: Searcher) -> Clause:
-        clause = yield from root(searcher)
-        return NO_MATCHES if clause is None else (yield from clause)
+    def run(searcher: Searcher) -> Matches:
+        clause = root(searcher)
+        return NO_MATCHES if clause is None else clause()
 
     return run
 
@@ -150,7 +146,7 @@ def _normal(field: TextField, text: str) -> str:
     return field.type.search_analyzer.normalize(text)
 
 
-def _range(field: TextField, opening: str, first: str, last: str, closing: str) -> Clause:
+def _range(field: TextField, opening: str, first: str, last: str, closing: str) -> Matches:
     low, high = (_normal(field, _unescape(bound)).encode() for bound in (first, last))
     # A term followed by a zero byte is the next higher term.
     return field.between(
@@ -159,17 +155,15 @@ def _range(field: TextField, opening: str, first: str, last: str, closing: str) 
     )
 
 
-def _everything(searcher: Searcher) -> Steps[Clause | None]:
-    yield from ()
-    return ready(searcher.everything())
+def _everything(searcher: Searcher) -> _Clause | None:
+    return searcher.everything
 
 
-def _leaf(path: str, match: Callable[[TextField], Clause]) -> _Node:
-    def prepare(searcher: Searcher) -> Steps[Clause | None]:
+def _leaf(path: str, match: Callable[[TextField], Matches]) -> _Node:
+    def prepare(searcher: Searcher) -> _Clause | None:
         searcher.clauses.add()
-        if searcher.meter.spent(100):
-            yield
-        return match(text_field(searcher, Path(path)))
+        pace(100)
+        return lambda: match(text_field(searcher, Path(path)))
 
     return prepare
 
@@ -177,44 +171,42 @@ def _leaf(path: str, match: Callable[[TextField], Clause]) -> _Node:
 def _words(path: str, text: str, slop: int | None) -> _Node:
     """Match a phrase, or any of the words if there is no slop."""
 
-    def prepare(searcher: Searcher) -> Steps[Clause | None]:
+    def prepare(searcher: Searcher) -> _Clause | None:
         searcher.clauses.add()
         field = text_field(searcher, Path(path))
-        tokens = yield from analyze(field, text)
+        tokens = analyze(field, text)
         if not tokens:
             return None
         if slop is None:
-            return searcher.any_of(word_clauses(field, tokens))
-        return field.phrase(as_phrase(tokens, slop))
+            return lambda: searcher.any_of(word_clauses(field, tokens))
+        return lambda: field.phrase(as_phrase(tokens, slop))
 
     return prepare
 
 
 def _boosted(node: _Node, factor: float) -> _Node:
-    def boost(clause: Clause) -> Clause:
-        matches = yield from clause
-        return matches.boosted(factor)
-
-    def prepare(searcher: Searcher) -> Steps[Clause | None]:
-        clause = yield from node(searcher)
-        return None if clause is None else boost(clause)
+    def prepare(searcher: Searcher) -> _Clause | None:
+        clause = node(searcher)
+        return None if clause is None else lambda: clause().boosted(factor)
 
     return prepare
 
 
 def _boolean(members: list[tuple[str, _Node]]) -> _Node:
-    def prepare(searcher: Searcher) -> Steps[Clause | None]:
-        clauses: dict[str, list[Clause]] = {"must": [], "should": [], "must_not": []}
+    def prepare(searcher: Searcher) -> _Clause | None:
+        clauses: dict[str, list[_Clause]] = {"must": [], "should": [], "must_not": []}
         for occurrence, node in members:
-            clause = yield from node(searcher.negated() if occurrence == "must_not" else searcher)
+            clause = node(searcher.negated() if occurrence == "must_not" else searcher)
             if clause is not None:
                 clauses[occurrence].append(clause)
         if not any(clauses.values()):
             return None
         if len(members) == 1 and not clauses["must_not"]:
             return clause
-        return searcher.combine(
-            must=clauses["must"], should=clauses["should"], must_not=clauses["must_not"]
+        return lambda: searcher.combine(
+            must=(clause() for clause in clauses["must"]),
+            should=(clause() for clause in clauses["should"]),
+            must_not=(clause() for clause in clauses["must_not"]),
         )
 
     return prepare

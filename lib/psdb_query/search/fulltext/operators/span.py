@@ -7,16 +7,12 @@ from collections.abc import Callable, Iterator
 from typing import Final, TypeAlias
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
+from psdb_query.search.fulltext.matching.matches import Matches
 from psdb_query.search.fulltext.matching.paths import Path, parse_paths, text_field
 from psdb_query.search.fulltext.matching.scores import Rescore, parse_score
-from psdb_query.search.fulltext.matching.searcher import (
-    Clause,
-    Operator,
-    Searcher,
-    check_clause_count,
-    ready,
-)
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.fulltext.matching.searcher import Operator, Searcher, check_clause_count
+from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
 
 _Span: TypeAlias = tuple[int, int, int]
@@ -36,7 +32,7 @@ def parse_span(options: Options) -> Operator:
         raise options.error("must have the same path in all clauses")
     (path,) = parser.paths
 
-    def run(searcher: Searcher) -> Clause:
+    def run(searcher: Searcher) -> Matches:
         searcher.clauses.add(len(parser.terms))
         searcher.sought.terms.update(parser.terms)
         field = text_field(searcher, path)
@@ -44,34 +40,33 @@ def parse_span(options: Options) -> Operator:
         by_doc: dict[int, _Positions] = {}
         frequencies = []
         for term in dict.fromkeys(parser.terms):
-            found = yield from field.positions(term)
+            found = field.positions(term)
             frequencies += [len(found)] * bool(found)
             for doc, positions in found.items():
                 by_doc.setdefault(doc, {})[term] = positions
-                if searcher.meter.spent(1):
-                    yield
+                pace(1)
         docs = np.sort(np.fromiter(by_doc, np.int64))
         counts = np.zeros(len(docs))
         for index, doc in enumerate(docs.tolist()):
-            counts[index] = yield from _count(searcher, find, by_doc[doc])
+            counts[index] = _count(find, by_doc[doc])
         matches = field.score(docs[counts > 0], counts[counts > 0], frequencies, "span")
-        return (yield from parser.rescore(searcher, matches))
+        return parser.rescore(searcher, matches)
 
     return run
 
 
-def _count(searcher: Searcher, find: _Find, positions: _Positions) -> Steps[float]:
+def _count(find: _Find, positions: _Positions) -> float:
     steps = 10
 
     def spend(more: int) -> None:
         nonlocal steps
         steps += more
+        pace(more)
         if steps > _STEPS_PER_DOCUMENT_MAX:
             raise search_error("The span query has too many candidates in one document")
 
     count = sum(1 / (1 + width) for _, _, width in find(positions, spend))
-    if searcher.meter.spent(steps):
-        yield
+    pace(10)
     return count
 
 
@@ -81,7 +76,7 @@ class _Parser:
     def __init__(self) -> None:
         self.paths: set[Path] = set()
         self.terms: list[str] = []
-        self.rescore: Rescore = lambda _, matches: ready(matches)
+        self.rescore: Rescore = lambda _, matches: matches
 
     def parse(self, parent: Options, *, outermost: bool = False) -> _Find:
         parsers = {

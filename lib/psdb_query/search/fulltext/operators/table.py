@@ -7,13 +7,9 @@ from typing import Final
 
 from msgspec import Struct
 
+from psdb_query.search.fulltext.matching.matches import Matches
 from psdb_query.search.fulltext.matching.scores import parse_score
-from psdb_query.search.fulltext.matching.searcher import (
-    Clause,
-    Operator,
-    Searcher,
-    check_clause_count,
-)
+from psdb_query.search.fulltext.matching.searcher import Operator, Searcher, check_clause_count
 from psdb_query.search.fulltext.operators import geo, nested, text, values
 from psdb_query.search.fulltext.operators.more_like_this import parse_more_like_this
 from psdb_query.search.fulltext.operators.query_string import parse_query_string
@@ -89,10 +85,10 @@ class OperatorParser:
             unaffected = frozenset(options.strings("doesNotAffect") if exempt else ())
         self.unaffected_facets |= unaffected
 
-        def run(searcher: Searcher) -> Clause:
+        def run(searcher: Searcher) -> Matches:
             if searcher.facet in unaffected:
                 return searcher.neutral()
-            matches = yield from inner(searcher)
-            return (yield from rescore(searcher, matches))
+            matches = inner(searcher)
+            return rescore(searcher, matches)
 
         return run

@@ -8,19 +8,20 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from psdb_base.numpy_import import np
-from psdb_base.scheduling.pausing import paced
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.search.arrays import Array, distinct, joined, runs
 from psdb_query.search.fulltext.index.geometry import meters_from
 from psdb_query.search.fulltext.index.indexer import type_name
 from psdb_query.search.fulltext.index.keywords import ENCODERS
-from psdb_query.search.fulltext.matching.matches import NO_MATCHES, constant, scored
+from psdb_query.search.fulltext.matching.matches import NO_MATCHES, Matches, constant, scored
 from psdb_query.search.fulltext.matching.paths import parse_plain_paths
-from psdb_query.search.fulltext.matching.searcher import Clause, Operator, Searcher, each_path
+from psdb_query.search.fulltext.matching.searcher import Operator, Searcher, each_path
 from psdb_query.search.fulltext.operators.geo import parse_point, stored_points
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
 from psdb_query.search.segments import selection
 from psdb_query.search.segments.snapshot import Placed
+from psdb_query.search.slices import pace_elements
 
 _IN_VALUES_MAX: Final = 100_000
 _BOUNDS: Final[dict[str, Callable[[Any, Any], Any]]] = {
@@ -56,15 +57,14 @@ def _as_stored(searcher: Searcher, path: str, kind: str, values: list[Any]) -> l
 
 
 def _selected(
-    searcher: Searcher, path: str, kind: str, select: Callable[[Placed, Array], Steps[Array]]
-) -> Clause:
+    searcher: Searcher, path: str, kind: str, select: Callable[[Placed, Array], Array]
+) -> Matches:
     """Match the documents of the entries that a function selects among each segment's values."""
     found = []
     for placed in searcher.columns(path, kind):
         docs, values = placed.entries()
-        found.append(distinct(docs[(yield from select(placed, values))]))
-        if searcher.meter.scanned(len(docs)):
-            yield
+        found.append(distinct(docs[select(placed, values)]))
+        pace_elements(len(docs))
     return constant(joined(found), f"$type:{kind}/{path}")
 
 
@@ -79,15 +79,13 @@ def _equal_numbers(found: Array, wanted: list[Any]) -> Array:
 
 
 def _any_value(paths: list[str], kind: str, values: list[Any]) -> Operator:
-    def match(searcher: Searcher, path: str) -> Clause:
-        wanted, meter = _as_stored(searcher, path, kind, values), searcher.meter
+    def match(searcher: Searcher, path: str) -> Matches:
+        wanted = _as_stored(searcher, path, kind, values)
 
-        def select(placed: Placed, found: Array) -> Steps[Array]:
+        def select(placed: Placed, found: Array) -> Array:
             if kind in ENCODERS:
-                return (
-                    yield from selection.equal_to(placed.column.dictionary, found, wanted, meter)
-                )
-            meter.add(len(wanted))
+                return selection.equal_to(placed.column.dictionary, found, wanted)
+            pace(len(wanted))
             return _equal_numbers(found, wanted)
 
         return _selected(searcher, path, kind, select)
@@ -133,31 +131,29 @@ def parse_range(options: Options) -> Operator:
     paths = parse_plain_paths(options)
     kind, given = _parse_bounds(options)
 
-    def match(searcher: Searcher, path: str) -> Clause:
+    def match(searcher: Searcher, path: str) -> Matches:
         types = searcher.level.types_at(path)
         # MongoDB reports a missing `token` type unless the field is mapped only as a number.
         if kind == "token" and types.keys() == {"number"}:
             return NO_MATCHES
         bounds = dict(zip(given, _as_stored(searcher, path, kind, [*given.values()]), strict=True))
 
-        def select(placed: Placed, values: Array) -> Steps[Array]:
-            yield from ()
+        def select(placed: Placed, values: Array) -> Array:
             if kind in ENCODERS:
                 return selection.within(placed.column.dictionary, values, bounds)
             return np.asarray(np.all([_BOUNDS[name](values, bounds[name]) for name in bounds], 0))
 
-        return (yield from _selected(searcher, path, kind, select))
+        return _selected(searcher, path, kind, select)
 
     return each_path(paths, match)
 
 
 def parse_exists(options: Options) -> Operator:
-    def match(searcher: Searcher, path: str) -> Clause:
+    def match(searcher: Searcher, path: str) -> Matches:
         mask = searcher.mask()
         for placed in searcher.columns(path):
             mask[placed.documents()] = True
-        if searcher.meter.scanned(len(mask)):
-            yield
+        pace_elements(len(mask))
         return constant(np.flatnonzero(mask), f"exists({path})")
 
     return each_path([options.string("path", empty=True)], match)
@@ -178,13 +174,12 @@ def parse_near(options: Options) -> Operator:
         docs, values = searcher.entries(path, kind)
         return docs, np.abs(values - float(int(origin) if kind == "date" else origin))
 
-    def match(searcher: Searcher, path: str) -> Clause:
+    def match(searcher: Searcher, path: str) -> Matches:
         with np.errstate(all="ignore"):
             docs, found = distances(searcher, path)
             starts = runs(docs)
             scores = np.nan_to_num(1 / (1 + np.fmin.reduceat(found, starts) / pivot))
-        if searcher.meter.scanned(4 * len(docs)):
-            yield
+        pace_elements(4 * len(docs))
         return scored(
             docs[starts], scores, "Distance score, computed as pivot / (pivot + distance)"
         )

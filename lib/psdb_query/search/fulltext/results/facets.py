@@ -13,13 +13,13 @@ from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
-from psdb_base.scheduling.pausing import paced
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.search.arrays import Array, distinct
 from psdb_query.search.fulltext.index.indexer import type_name
 from psdb_query.search.fulltext.matching.searcher import Searcher
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
-from psdb_query.search.slices import batched
+from psdb_query.search.slices import batched, pace_elements
 
 _BUCKETS_MAX: Final = 1000
 _FACETS_MAX: Final = 1024
@@ -65,27 +65,25 @@ class _Facet(Struct, frozen=True):
 class StringFacet(_Facet, frozen=True):
     bucket_count: int
 
-    def count(self, searcher: Searcher, docs: Array) -> Steps[list[Any]]:
+    def count(self, searcher: Searcher, docs: Array) -> list[Any]:
         """Return values with their counts: all of them if they may be common on other shards."""
         totals: dict[bytes, int] = {}
         for column, owners, ordinals in self._entries(searcher, docs):
             terms = column.dictionary.load()
             counts = _count_documents(owners, ordinals, len(terms))
-            searcher.meter.add(20, elements=4 * len(column.docs))
+            pace_elements(4 * len(column.docs))
             for batch in batched(np.flatnonzero(counts).tolist()):
                 for term, count in zip(
                     map(terms.__getitem__, batch), counts[batch].tolist(), strict=True
                 ):
                     totals[term] = totals.get(term, 0) + count
-                if searcher.meter.spent(len(batch) // 2):
-                    yield
+                pace(len(batch) // 2)
         pairs = []
         for some in batched(totals.items()):
             pairs += [[term.decode(), count] for term, count in some]
             if not searcher.is_partial:
                 pairs = self._most_frequent(pairs)
-            if searcher.meter.spent(len(some)):
-                yield
+            pace(len(some))
         return pairs
 
     def buckets(self, shards: list[list[Any]]) -> list[Document]:
@@ -104,7 +102,7 @@ class RangeFacet(_Facet, frozen=True):
     boundaries: list[Any]
     default: str | None
 
-    def count(self, searcher: Searcher, docs: Array) -> Steps[list[Any]]:
+    def count(self, searcher: Searcher, docs: Array) -> list[Any]:
         """Return the count of each range, and last that of the other values."""
         edges = np.array([edge if type(edge) is float else int(edge) for edge in self.boundaries])
         counts = np.zeros(len(edges), np.int64)
@@ -112,8 +110,7 @@ class RangeFacet(_Facet, frozen=True):
             # Values below the first boundary wrap around to the last bucket.
             buckets = (np.searchsorted(edges, values, side="right") - 1) % len(edges)
             counts += _count_documents(owners, buckets, len(edges))
-            if searcher.meter.scanned(4 * len(column.docs)):
-                yield
+            pace_elements(4 * len(column.docs))
         return list(counts.tolist())
 
     def buckets(self, shards: list[list[Any]]) -> list[Document]:

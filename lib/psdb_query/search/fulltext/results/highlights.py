@@ -16,15 +16,15 @@ from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.fulltext.analysis.tokens import Token
 from psdb_query.search.fulltext.index.mappings import TextType, values_at
 from psdb_query.search.fulltext.matching import phrases
 from psdb_query.search.fulltext.matching.paths import Path, expand, parse_paths, text_field
 from psdb_query.search.fulltext.matching.searcher import Phrase, Searcher, Sought
 from psdb_query.search.fulltext.matching.text_fields import K1, B
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
-from psdb_query.search.slices import Meter
 
 _TYPICAL_PASSAGE_LENGTH: Final = 87
 _SENTENCE_END: Final = re.compile(
@@ -58,20 +58,19 @@ class Highlighter(Struct, frozen=True):
     fields: list[tuple[Path, TextType]]
     sought: Sought
     prefix: str
-    meter: Meter
 
-    def highlights(self, document: Document) -> Steps[list[Document]]:
+    def highlights(self, document: Document) -> list[Document]:
         found = []
         for path, text_type in self.fields:
             shown = path.text if path.multi is None else {"value": path.text, "multi": path.multi}
             values = values_at(document, path.text.removeprefix(self.prefix))
-            passages = yield from self._passages(values, text_type)
+            passages = self._passages(values, text_type)
             found += [{"score": score, "path": shown, "texts": texts} for score, texts in passages]
         return found
 
     def _passages(
         self, values: Iterable[Any], text_type: TextType
-    ) -> Steps[list[tuple[float, list[Document]]]]:
+    ) -> list[tuple[float, list[Document]]]:
         """Return the best passages of a field in the order of the text."""
         passages = []
         offset = 0
@@ -81,19 +80,18 @@ class Highlighter(Struct, frozen=True):
             if type(value) is not str:
                 continue
             text = value[: self.options.characters_max - offset]
-            hits = yield from self._hits(value, len(text), text_type)
-            passages += yield from self._sentences(text, offset, hits)
+            hits = self._hits(value, len(text), text_type)
+            passages += self._sentences(text, offset, hits)
             offset += len(text) + 1
         totals = Counter(hit.term for passage in passages for hit in passage.hits)
         scores = []
         for passage in passages:
             scores.append(passage.score(totals, offset - 1))
-            if self.meter.spent(5 + len(passage.hits) // 8):
-                yield
+            pace(5 + len(passage.hits) // 8)
         best = heapq.nlargest(self.options.passages_max, range(len(scores)), scores.__getitem__)
         return [(scores[index], list(passages[index].texts())) for index in sorted(best)]
 
-    def _sentences(self, text: str, offset: int, hits: list[Token]) -> Steps[list[_Passage]]:
+    def _sentences(self, text: str, offset: int, hits: list[Token]) -> list[_Passage]:
         """Return the sentences in which a hit begins."""
         passages = []
         start = taken = 0
@@ -104,11 +102,10 @@ class Highlighter(Struct, frozen=True):
             if stop > taken:
                 passages.append(_Passage(text, start, end, offset + start, hits[taken:stop]))
             start, taken = end, stop
-            if self.meter.spent(3):
-                yield
+            pace(3)
         return passages
 
-    def _hits(self, text: str, length: int, text_type: TextType) -> Steps[list[Token]]:
+    def _hits(self, text: str, length: int, text_type: TextType) -> list[Token]:
         """Return the tokens that match the query and lie within the first `length` characters."""
         sought = self.sought
         in_phrases = {term for one in sought.phrases for term in one.terms()}
@@ -123,20 +120,19 @@ class Highlighter(Struct, frozen=True):
                         hits.append(token)
                     if token.term in in_phrases:
                         candidates.setdefault(token.term, []).append(token)
-                if sought.tests and self.meter.spent(len(sought.tests)):
-                    yield
-            if self.meter.spent(3 * len(batch) + min(len(text), 1000) + len(in_phrases)):
-                yield
+                if sought.tests:
+                    pace(len(sought.tests))
+            pace(3 * len(batch) + min(len(text), 1000) + len(in_phrases))
         matched: set[tuple[str, int]] = set()
         for phrase in self.sought.phrases:
-            yield from self._match_phrase(phrase, candidates, matched)
+            self._match_phrase(phrase, candidates, matched)
         for term in candidates.keys() - {hit.term for hit in hits}:
             hits += [token for token in candidates[term] if (term, token.position) in matched]
         return sorted(hits, key=attrgetter("start", "end"))
 
     def _match_phrase(
         self, phrase: Phrase, tokens: dict[str, list[Token]], matched: set[tuple[str, int]]
-    ) -> Steps[None]:
+    ) -> None:
         """Add the terms and positions of a phrase's occurrences to `matched`."""
         positions = []
         for _, terms in phrase.slots:
@@ -145,14 +141,11 @@ class Highlighter(Struct, frozen=True):
             )
             if not positions[-1]:
                 return
-            if self.meter.spent(len(positions[-1]) // 4):
-                yield
-        for window in phrases.windows(positions, [offset for offset, _ in phrase.slots]):
-            if window is not None and window[0] <= phrase.slop:
-                for (_, terms), position in zip(phrase.slots, window[1], strict=True):
+            pace(len(positions[-1]) // 4)
+        for moves, found in phrases.windows(positions, [offset for offset, _ in phrase.slots]):
+            if moves <= phrase.slop:
+                for (_, terms), position in zip(phrase.slots, found, strict=True):
                     matched.update((term, position) for term in terms)
-            if self.meter.spent(4 * len(positions)):
-                yield
 
 
 class _Passage(Struct, frozen=True):
@@ -191,12 +184,10 @@ class _Passage(Struct, frozen=True):
             yield {"value": self.text[at : self.end], "type": "text"}
 
 
-def prepare_highlighter(searcher: Searcher, options: HighlightOptions) -> Steps[Highlighter]:
+def prepare_highlighter(searcher: Searcher, options: HighlightOptions) -> Highlighter:
     """Resolve the fields. Raises UnknownError (8) if a named one cannot be highlighted."""
     fields = []
-    for path in dict.fromkeys(
-        (yield from expand(searcher, options.paths, ("string", "autocomplete")))
-    ):
+    for path in dict.fromkeys(expand(searcher, options.paths, ("string", "autocomplete"))):
         types = searcher.level.types_at(path.text)
         usable = [text_field(searcher, path).type] if "string" in types else []
         usable = [one for one in usable if one.store and one.records("offsets")]
@@ -209,4 +200,4 @@ def prepare_highlighter(searcher: Searcher, options: HighlightOptions) -> Steps[
                 'with store: true and indexOptions: "offsets"'
             )
         fields += [(path, text_type) for text_type in usable]
-    return Highlighter(options, fields, searcher.sought, searcher.level.prefix, searcher.meter)
+    return Highlighter(options, fields, searcher.sought, searcher.level.prefix)

@@ -27,10 +27,11 @@ from psdb_query.search.arrays import Array, runs
 from psdb_query.search.fulltext.index.keywords import DECODERS
 from psdb_query.search.fulltext.matching.matches import Matches
 from psdb_query.search.fulltext.matching.searcher import Searcher
-from psdb_query.search.model import Steps, search_error
+from psdb_query.search.model import search_error
 from psdb_query.search.options import NUMBER_TYPES, Options
 from psdb_query.search.segments.segment import SegmentView
 from psdb_query.search.segments.snapshot import Placed
+from psdb_query.search.slices import pace_elements
 
 _SORTABLE: Final = ("number", "token", "uuid", "objectId", "boolean", "date")
 """The kinds of columns, in BSON's order of their types."""
@@ -296,7 +297,7 @@ class Ordering:
 
 def order_matches(
     searcher: Searcher, matches: Matches, keys: tuple[SortKey, ...], shard: str
-) -> Steps[Ordering]:
+) -> Ordering:
     snapshot, level, docs = searcher.snapshot, searcher.level.number, matches.docs
     record_keys, elements = searcher.keys(docs), snapshot.ordinals(level, docs)
     columns: dict[tuple[str, SegmentView], dict[str, Placed]] = {}
@@ -317,8 +318,7 @@ def order_matches(
                 continue
             own = columns.get((key.path, snapshot.views[at]), {})
             rankings.append(_field_ranks(own, docs[part], among, key))
-            if searcher.meter.scanned(8 * sum(len(one.column.docs) for one in own.values())):
-                yield
+            pace_elements(8 * sum(len(one.column.docs) for one in own.values()))
         tiebreakers = record_keys[part], elements[part]
         groups[part.start] = _RankedMatches(keys, rankings, tiebreakers, shard)
     return Ordering(keys, record_keys, groups)
