@@ -290,11 +290,6 @@ class Engine:
         return bool(memberships) and has_standalone_writes(self.member.marks, memberships[-1][0])
 
     @property
-    def own_indexes(self) -> OwnIndexes | None:
-        """The recorder of index changes, while a standalone can make them without a log entry."""
-        return self._changes.own_indexes
-
-    @property
     def has_own_indexes(self) -> bool:
         """Whether this member has ever changed an index without a log entry."""
         return OWN_INDEXES in self.member.marks
@@ -314,8 +309,9 @@ class Engine:
         The end of the log counts as committed only in memory, because the set may yet discard it.
         """
         writer, journal, commit = self.writer, self.journal, recovered.commit
+        config = self.state.memberships[-1][1]
         self._changes.own_indexes = OwnIndexes(
-            self.member, commit, recovered.saved.index, recovered.unsettled
+            self.member, config, commit, recovered.saved.index, recovered.unsettled
         )
         writer.term, writer.entry_format = self.member.term + 1, self.raft_log.log_format()
         writer.advance_to_next_second()

@@ -12,12 +12,10 @@ from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
-from psdb_server.declarations.model import Kind
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.replication.older_members import older_members
 from psdb_shardsvr.replication.write_replies import with_fields
 from psdb_store.engine import LEFT_SET
 
@@ -46,9 +44,6 @@ class Membership:
             if command.changes_setting and command.changes_files(request.body):
                 remedy = "Run it on the set's primary. To leave the set, drop the database local"
                 raise refusal(command.name, remedy)
-            engine = self._storage.engine
-            if command.kind is Kind.DDL and (own := engine.own_indexes) is not None:
-                own.older_members = await older_members(engine)
             reply: Reply = await run(request)
             has_left = self._storage.engine.has_standalone_writes
             return with_fields(reply, {"warning": LEFT_SET}) if has_left else reply

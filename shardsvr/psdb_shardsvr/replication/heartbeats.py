@@ -153,6 +153,7 @@ class Heartbeats:
         view.set_id = str(status.get("setId", ""))
         view.term = int(status.get("term", 0))
         view.knows_incarnations = "lineage" in status
+        view.knows_own_indexes = bool(status.get("knowsOwnIndexes", False))
         view.latest_incarnation = int(status.get("latestIncarnation", 0))
         view.lineage = int(status.get("lineage", 0))
         view.log_position = int(status.get("lastTerm", 0)), int(status.get("lastIndex", 0))
@@ -211,6 +212,7 @@ def describe(replica_set: ReplicaSetState) -> Document:
         "damaged": any(not path.startswith(JOURNAL) for path in engine.damage.errors),
         "findings": findings.documents(diagnosis.own_findings(replica_set)),
         "entryFormat": FORMAT,
+        "knowsOwnIndexes": True,
         "time": replica_set.clock.now,
         "latestIncarnation": Int64(replica_set.latest_incarnation),
         "lineage": Int64(replica_set.lineage),

@@ -28,6 +28,7 @@ class PeerView(Struct):
         entry_format: The newest log entry format that it reads, or 0 before the first contact.
         is_too_old: The member cannot read the log, and a warning has been logged.
         knows_incarnations: The member's version has forced reconfiguration.
+        knows_own_indexes: The member's version applies the log whatever indexes the primary has.
         latest_incarnation, lineage, log_position, has_standalone_writes: See `ReplicaSetState`.
         is_witness: The data directory is an arbiter's.
         log_start: On a witness, the term and index before its oldest entry.
@@ -64,6 +65,7 @@ class PeerView(Struct):
     set_id: str = ""
     term: int = 0
     knows_incarnations: bool = False
+    knows_own_indexes: bool = False
     latest_incarnation: int = 0
     lineage: int = 0
     log_position: tuple[int, int] = (0, 0)

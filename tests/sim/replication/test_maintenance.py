@@ -6,9 +6,7 @@ import asyncio
 import contextlib
 import random
 import re
-from unittest.mock import AsyncMock
 
-import msgspec
 import pytest
 from bson.binary import Binary
 from bson.int64 import Int64
@@ -17,8 +15,10 @@ from msgspec.structs import replace
 from psdb_base.errors import MongoError
 from psdb_server.declarations.model import Kind, Role
 from psdb_server.declarations.table import DECLARATIONS
+from psdb_shardsvr.commands.cluster import replication
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.replication import heartbeats
 from sim.client import ConnectionLost
 from sim.hosts.deployment import admin
 from sim.loop import PowerLost
@@ -246,25 +246,41 @@ def test_a_prepared_transaction_does_not_hold_up_the_standalone():
 
 @pytest.mark.workload
 def test_indexes_stay_equal_while_a_member_has_an_older_version(monkeypatch):
-    async def script(replicas):
-        node = await stopped_secondary(replicas, create("b"))
-        changes = create(), modify("b", hidden=True), {"dropIndexes": "c", "index": "b"}
-        older = replicas.primary().member
-        fields = msgspec.to_builtins(await older.report())
-        del fields["indexes"]
-        monkeypatch.setattr(older, "report", AsyncMock(return_value=fields))
-        async with standalone(node):
-            for body in changes:
-                with pytest.raises(MongoError, match=f"Upgrade {older.replica_set.own_host} first"):
-                    await command(replicas, node, body, "db")
-            assert indexes(node) == {"b": {"v": 2, "key": KEYS["b"], "name": "b"}}
-            monkeypatch.undo()
-            for body in changes:
-                await command(replicas, node, body, "db")
-        await node.start()
-        await replicas.settled()
-        assert list(indexes(node)) == ["a"]
+    older, describe = set(), heartbeats.describe
 
+    def as_older(replica_set):
+        status = describe(replica_set)
+        if replica_set.storage.engine.member.id in older:
+            del status["knowsOwnIndexes"]
+        return status
+
+    async def script(replicas):
+        primary, (node, other) = replicas.primary(), replicas.others()
+        await command(replicas, primary, create("b"), "db")
+        changes = create(), modify("b", hidden=True), {"dropIndexes": "c", "index": "b"}
+        host = other.member.replica_set.own_host
+        older.add(other.member.engine.member.id)
+        for is_older in True, False:
+            await asyncio.sleep(5)  # heartbeats
+            # The member restarts during the other's outage, and so relies on what it has stored.
+            for one in other, node:
+                one.cut_power()
+            await node.start()
+            await asyncio.sleep(5)
+            await node.stop()
+            async with standalone(node):
+                for body in changes:
+                    refused = pytest.raises(MongoError, match=f"later version on {host}. Change")
+                    with refused if is_older else contextlib.nullcontext():
+                        await command(replicas, node, body, "db")
+            older.clear()
+            for one in other, node:
+                await one.start()
+            await replicas.settled()
+            assert list(indexes(node)) == ["b" if is_older else "a"]
+
+    for module in heartbeats, replication:
+        monkeypatch.setattr(module, "describe", as_older)
     SimReplicas(3).run(script)
 
 
