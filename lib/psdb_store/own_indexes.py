@@ -7,8 +7,9 @@ the set may yet discard. The change is therefore stored in `member.json`:
 1. The standalone records the index's new specification, or its absence, together with the last log
    index that is known to be committed.
 2. Recovery repeats the change when its replay reaches that index.
-3. The member's next checkpoint has the change in its manifest, from which snapshots and backups
-   take it. Recovery skips a record that is older than the manifest.
+3. The member's next checkpoint has the change in its manifest, from which snapshots take it.
+   Recovery skips a record that is older than the manifest. A backup has no `member.json`, so one
+   that precedes this checkpoint carries the records in its manifest.
 
 Only an index that constrains no data qualifies, so all members accept and expire the same
 documents. Apart from those, the members' indexes may differ, and `Catalog` applies the log whatever
@@ -53,6 +54,12 @@ def is_constraint(spec: Document) -> bool:
 def unsaved(member: dict[str, Any], saved_index: int) -> list[dict[str, Any]]:
     """Return the records of `member.json` that a checkpoint may lack, oldest first."""
     return [record for record in member.get(OWN_INDEXES, ()) if record["after"] >= saved_index]
+
+
+def carrying(manifest: dict[str, Any], member: dict[str, Any]) -> dict[str, Any]:
+    """Return a manifest with the records that recovery must repeat after loading it."""
+    records = [*manifest.get(OWN_INDEXES, ()), *unsaved(member, manifest["index"])]
+    return manifest | {OWN_INDEXES: records} if records else manifest
 
 
 def _older_members(member: HardState, config: Document) -> list[str]:

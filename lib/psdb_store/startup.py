@@ -19,7 +19,7 @@ from psdb_store.files.manifest import entry_format_of, membership_of, time_of
 from psdb_store.files.session_file import SessionFile, load_sessions, session_record
 from psdb_store.files.snapshot_derived import INCOMING
 from psdb_store.indexes.index import Index
-from psdb_store.log.hard_state import HardState
+from psdb_store.log.hard_state import OWN_INDEXES, HardState
 from psdb_store.log.journal import Journal
 from psdb_store.log.recovery import open_journal, recovered_terms, refresh_journal, report
 from psdb_store.log.segment_reader import SegmentReader
@@ -151,7 +151,7 @@ async def _replay(
     if seconds:
         target = max(log.applied, min(after, commit))
     target = min(target, log.end.index)
-    for record in own_indexes.unsaved(member, log.base.index):
+    for record in own_indexes.carrying(inventory.manifest, member).get(OWN_INDEXES, ()):
         if record["after"] <= log.end.index:
             size += await replay_to(record["after"])
             await own_indexes.repeat(world, state.catalog, record)

@@ -25,6 +25,7 @@ from msgspec.structs import replace
 
 from psdb.cli.progress import Progress
 from psdb.launch.data_directory import BACKUP_INDEX, DISK, DirectoryError
+from psdb_store import own_indexes
 from psdb_store.errors import StorageDamagedError, newer_format
 from psdb_store.files import manifest as manifests
 from psdb_store.files.durable import make_durable_dirs, replace_file, write_file
@@ -145,7 +146,8 @@ def copy_member(
     for file in manifests.files_of(source.manifest):
         blocks = _blocks(disk, f"{source.dbpath}/{file['path']}", file["bytes"], progress)
         write_file(world.disk, f"{target}/{file['path']}", blocks)
-    write_file(world.disk, f"{target}/{manifests.NAME}", [manifests.line_of(source.manifest)])
+    manifest = own_indexes.carrying(source.manifest, source.member or {})
+    write_file(world.disk, f"{target}/{manifests.NAME}", [manifests.line_of(manifest)])
     copy_journal(source, world, target)
 
 

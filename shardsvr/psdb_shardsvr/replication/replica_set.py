@@ -154,7 +154,7 @@ class ReplicaSet(ReplicaSetState):
         driver.core.is_paused = driver.core.is_log_frozen = lock.is_frozen
         self.driver = driver
         driver.start()
-        if driver.engine.has_own_indexes:  # snapshots and backups take them from a checkpoint
+        if driver.engine.has_own_indexes:  # snapshots take them from a checkpoint
             driver.engine.schedule.start()
         return driver
 

@@ -6,12 +6,17 @@ import asyncio
 import contextlib
 import random
 import re
+from functools import partial
 
 import pytest
 from bson.binary import Binary
 from bson.int64 import Int64
 from msgspec.structs import replace
 
+from psdb.cli.progress import Progress
+from psdb.recovery import backup, backup_files
+from psdb.recovery.new_cluster import Placement
+from psdb.recovery.restore import Restore
 from psdb_base.errors import MongoError
 from psdb_server.declarations.model import Kind, Role
 from psdb_server.declarations.table import DECLARATIONS
@@ -19,10 +24,13 @@ from psdb_shardsvr.commands.cluster import replication
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import heartbeats
+from psdb_store.files.inventory import take_inventory
 from sim.client import ConnectionLost
 from sim.hosts.deployment import admin
 from sim.loop import PowerLost
 from sim.replicas import SimReplicas
+from sim.workloads.backups import load_restored
+from sim.world import SimMachine
 from support.sim_members import command, ids, insert, standalone
 from support.slices import seeds
 
@@ -215,6 +223,38 @@ def test_an_emptied_member_copies_the_index_of_a_rolling_build():
         await node.start()
         await replicas.settled()
         assert list(indexes(node)) == ["a"]
+
+    SimReplicas(3).run(script)
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("source", ["running", "stopped"])
+def test_a_backup_has_the_index_changes_of_a_standalone(source):
+    async def script(replicas):
+        node = await stopped_secondary(replicas, create("b"))
+        machine = SimMachine(replicas.loop, replicas.fabric, "operator", 1)
+        world = machine.world()
+        async with standalone(node):
+            for body in create(), {"dropIndexes": "c", "index": "b"}:
+                await command(replicas, node, body, "db")
+            if source == "running":
+                await backup.download(world, partial(admin, node), "/backup")
+        if source == "stopped":
+            disk = node.machine.disk.copy()
+            member = await take_inventory(disk, "/data")
+            backup_files.copy_member(disk, member, world, "/backup/member", Progress("", 0))
+            await backup_files.write_index(
+                world.disk, "/backup", {"member": member.journal.end.index}
+            )
+        restore = Restore(world, machine.disk, "/backup", print)
+        await restore.prepare((), None)
+        restore.place(Placement())
+        await restore.write("/new")
+        node.wipe()
+        load_restored(node, machine.disk, "/new")
+        async with standalone(node):
+            assert list(indexes(node)) == ["a"]
+            assert (await command(replicas, node, {"count": "c", "hint": "a"}, "db"))["n"] == 1
 
     SimReplicas(3).run(script)
 

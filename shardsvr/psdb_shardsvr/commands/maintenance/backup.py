@@ -14,6 +14,8 @@ from psdb_base.documents.values import Document
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.maintenance.backups import Backup
 from psdb_shardsvr.member import Member
+from psdb_store import own_indexes
+from psdb_store.files import manifest as manifests
 from psdb_store.files import snapshot
 from psdb_world.hybrid_clock import timestamp_to_int
 
@@ -26,12 +28,16 @@ async def begin(request: Request[Member]) -> Reply:
         await engine.checkpoint()
     pinned = await snapshot.pin(engine)
     backup = Backup(pinned, engine.journal, engine.commit_index)
+    line = pinned.line
+    if engine.has_own_indexes:
+        manifest = own_indexes.carrying(pinned.manifest, engine.member.marks)
+        line = manifests.line_of(manifest).rstrip(b"\n")
     files: list[Document] = [
         {"path": file["path"], "bytes": Int64(file["bytes"])} for file in pinned.files
     ]
     return {
         "backup": member.backups.add(backup, member.world.clock.monotonic(), member.world.random),
-        "manifest": Binary(pinned.line),
+        "manifest": Binary(line),
         "files": files,
         "logEnd": Int64(engine.commit_index),
         "entryFormat": engine.raft_log.log_format(),
