@@ -9,7 +9,8 @@ PIP_INSTALL = $(BIN)/python -m pip install --no-compile --quiet --disable-pip-ve
 # More workers than a two-core machine has, because tests of servers spend much time waiting.
 WORKERS ?= 4
 SEED ?= 0
-PYTEST_FLAGS = -q --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder
+# A worker that dies ends the run. Its replacement could wait forever for files that are finished.
+PYTEST_FLAGS = -q --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder --max-worker-restart 0
 PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.

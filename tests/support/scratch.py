@@ -10,18 +10,36 @@ import atexit
 import os
 import shutil
 import tempfile
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
+
+from support.processes import runs
 
 _MEMORY = "/dev/shm"
 _FREE_BYTES_MIN = 4 * 2**30
 
 
+def remove_abandoned(parent: Path) -> None:
+    """Remove this user's directories of test runs whose process has ended."""
+    for directory in parent.glob("psdb-*-*"):
+        pid = directory.name.split("-")[1]
+        with suppress(OSError):  # another run may be removing it
+            if pid.isdigit() and directory.stat().st_uid == os.getuid() and not runs(int(pid)):
+                shutil.rmtree(directory)
+
+
 class MemoryScratch:
-    """A pytest plugin that keeps temporary files in memory, and removes them if all tests pass."""
+    """A pytest plugin that keeps temporary files in memory, and removes them if all tests pass.
+
+    The files of a run that failed or was killed remain until the next one. They can take gigabytes,
+    so several such runs would leave the tests without memory.
+    """
 
     def __init__(self) -> None:
-        self._directory = tempfile.mkdtemp(prefix="psdb-", dir=_MEMORY)
+        remove_abandoned(Path(_MEMORY))
+        self._directory = tempfile.mkdtemp(prefix=f"psdb-{os.getpid()}-", dir=_MEMORY)
         os.environ["TMPDIR"] = tempfile.tempdir = self._directory
 
     @staticmethod

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import sys
 
 import pytest
 
 from support import budget
+from support.scratch import remove_abandoned
 from support.slices import SLICES, is_in_slice
 from support.summary import skipped_suites
 
@@ -45,3 +47,12 @@ def test_consecutive_seeds_run_every_long_test_once() -> None:
 def test_only_external_suites_are_reported_as_skipped() -> None:
     reasons = ["no IPv6 here", "no BSON corpus; set PSDB_SPEC_TESTS", "set PSDB_SPEC_TESTS to it"]
     assert skipped_suites(reasons) == ["driver specifications (set PSDB_SPEC_TESTS)"]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the directory in memory")
+def test_only_the_files_of_ended_runs_are_removed(tmp_path) -> None:
+    kept = [f"psdb-{os.getpid()}-a", "psdb-readers-0"]
+    for name in (*kept, f"psdb-{2**22 + 1}-b"):  # above the highest process id
+        (tmp_path / name / "data").mkdir(parents=True)
+    remove_abandoned(tmp_path)
+    assert sorted(path.name for path in tmp_path.iterdir()) == kept
