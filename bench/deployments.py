@@ -6,6 +6,7 @@ import os
 import re
 import secrets
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -38,6 +39,17 @@ class Deployment:
     def __init__(self, uri: str, pids: list[int]) -> None:
         self.uri = uri
         self._pids = [descendant for pid in pids for descendant in _process_tree(pid)]
+
+    @contextmanager
+    def suspended(self) -> Iterator[None]:
+        """Stop the processes for a while, so that their background work takes no core."""
+        for pid in self._pids:
+            os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            for pid in self._pids:
+                os.kill(pid, signal.SIGCONT)
 
     def cpu_seconds(self) -> float:
         return sum(map(cpu_seconds, self._pids))

@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from typing import Any, TypeVar
 
 from psdb_base.scheduling.pausing import hosted
+from psdb_base.scheduling.scheduler import Turn
 
 T = TypeVar("T")
 
@@ -153,7 +154,7 @@ class EagerTask:
             work: Awaitable[Any]
             if self._waiting is not None:
                 work = _resume(*self._waiting)
-                if self._waiting[1] is None:  # it yielded in the middle of long work
+                if type(self._waiting[1]) is Turn:  # it yielded in the middle of long work
                     work = hosted(work)
                 self._waiting = None
             elif self._queued is not None:

@@ -21,7 +21,6 @@ from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import PROBE_ADDRESS
 from psdb_base.limits import CONNECTIONS_MAX, PRE_LOGIN_MESSAGE_BYTES_MAX
-from psdb_base.scheduling.pausing import in_background
 from psdb_wire import compression
 from psdb_wire.admission import REPLIES, SMALL_BYTES_MAX, AdmissionControl
 from psdb_wire.budget import Flow
@@ -163,7 +162,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         if not self._is_lost:
             end_transport()
         elif not self.closed:
-            in_background(self._end)  # like a transport, which reports its end later
+            asyncio.get_running_loop().call_soon(self._end)  # a transport too reports it later
 
     def finish(self) -> None:
         """Finish the current message, start no other, then close."""

@@ -132,6 +132,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "searchVisibilityDelayMillis": Parameter(0, "int", least=0),
     "skipShardingConfigurationChecks": Parameter(False, "bool", at_runtime=False, idle=_NO_CHECKS),
     "slowMS": Parameter(100, "int", at_startup=False, at_runtime=False, least=0),
+    "stallLogMillis": Parameter(250, "int", at_runtime=False, least=10),
     "syncdelay": Parameter(60.0, "double", least=0, most=3600, idle=_DURABLE),
     "tlsMode": Parameter("disabled", "tls mode", at_startup=False),
     "tlsUseSystemCA": Parameter(False, "bool", at_runtime=False),

@@ -392,12 +392,13 @@ class StallMonitor(Protocol):
     longest_ms: int
 
     def watching(
-        self, current: Callable[[], object], report: Callable[[Stall], None]
+        self, seconds: float, current: Callable[[], object], report: Callable[[Stall], None]
     ) -> AbstractContextManager[None]:
         """Watch the running loop for the duration of a block, and report each stall after it ends.
 
-        `current` returns a hashable identity of the running work. It is called in that work's
-        context, possibly in a signal handler, so it must not change any state.
+        A stall is longer than `seconds`. `current` returns a hashable identity of the running work.
+        It is called in that work's context, possibly in a signal handler, so it must not change any
+        state.
         """
         ...
 

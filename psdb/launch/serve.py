@@ -7,6 +7,7 @@ import asyncio
 import os
 import platform
 import sys
+import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
@@ -37,6 +38,7 @@ from psdb_base import optional
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import is_loopback
+from psdb_base.scheduling import scheduler
 from psdb_base.scheduling.pausing import LargeDocuments, Pause
 from psdb_server.diagnostics.stall_log import logging_stalls
 from psdb_server.node import Node
@@ -242,6 +244,7 @@ async def _serve(
     # The loop would track each stage of each pipeline, only to close those left at exit.
     sys.set_asyncgen_hooks(firstiter=None)
     collector.keep_pauses_short()
+    scheduler.use_clock(time.perf_counter)
     Pause.maintain = collector.freeze_huge
     LargeDocuments.building = collector.freezing
     Pause.submit = partial(world.disk.submit, "long calls")
@@ -279,7 +282,8 @@ async def _serve(
             log.warning(7100073, "The server needs attention", cause=one.cause, remedy=one.remedy)
         _announce(log, options, port)
         trimming = BackgroundTasks(world).supervise("MemoryTrimmer", lambda: _trim_memory(world))
-        with logging_stalls(world, [node.operations for node in servers.nodes]):
+        registries = [node.operations for node in servers.nodes]
+        with logging_stalls(world, registries, front.parameters["stallLogMillis"]):
             await host(front, port, stopped)
         trimming.cancel()
         with _reporting(options, log, "stopping", world.disk):

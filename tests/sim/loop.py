@@ -27,10 +27,14 @@ from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 from zlib import crc32 as _crc32
 
+from psdb_base.scheduling.scheduler import IDLE_SECONDS, Scheduler
+
 T = TypeVar("T")
 START_SECONDS = 1000.0
 _TASKS_BEFORE_PRUNING = 512
 _EDGE_SECONDS = 1e-9
+_CALLBACK_SECONDS = 0.75 * IDLE_SECONDS
+"""What a machine's scheduler measures for a callback, so that it is idle if only its own runs."""
 _pack_time = struct.Struct("<d").pack
 
 
@@ -65,15 +69,19 @@ class Owner:
         name: The machine's network name.
         dead: Whether it has lost power.
         paused: Whether it is suspended; see `SimLoop.pause`.
+        steps: The number of its callbacks that have run.
         texts: The trace text of its steps, by label.
     """
 
-    __slots__ = ("_at_death", "_prune_at", "dead", "held", "name", "paused", "tasks", "texts")
+    __slots__ = (
+        "_at_death", "_prune_at", "dead", "held", "name", "paused", "steps", "tasks", "texts",
+    )  # fmt: skip
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.dead = False
         self.paused = False
+        self.steps = 0
         self.texts: dict[str, bytes] = {}
         self.held: list[asyncio.Handle] = []
         self.tasks: list[asyncio.Task[Any]] = []
@@ -146,6 +154,7 @@ class SimLoop(asyncio.BaseEventLoop):
         self._over = False
         self._outside = Owner("outside")
         self._owners: list[Owner] = [self._outside]
+        self._schedulers: dict[Owner, Scheduler] = {}
         self._failure: BaseException | None = None
         self.steps = 0
         self.checksum = 0
@@ -274,6 +283,7 @@ class SimLoop(asyncio.BaseEventLoop):
                 f"{self._now - START_SECONDS:.6f} s: {text.decode()} was not what ran there before"
             )
         self.steps += 1
+        owner.steps += 1
         if self.steps > self._steps_max:
             raise LimitExceeded(f"{self.steps} steps were made; the last is {text.decode()}")
         handle._run()
@@ -297,6 +307,18 @@ class SimLoop(asyncio.BaseEventLoop):
         owner = Owner(name)
         self._owners.append(owner)
         return owner
+
+    @property
+    def scheduler(self) -> Scheduler:
+        """The scheduler of the running machine."""
+        owner = OWNER.get()
+        if owner not in self._schedulers:
+            context, first = contextvars.Context(), owner.steps
+            context.run(OWNER.set, owner)
+            self._schedulers[owner] = Scheduler(
+                lambda: (owner.steps - first) * _CALLBACK_SECONDS, context
+            )
+        return self._schedulers[owner]
 
     def start_for(self, owner: Owner, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Begin a task on a machine."""
@@ -359,6 +381,7 @@ class SimLoop(asyncio.BaseEventLoop):
                         task.get_coro().close()  # type: ignore[union-attr]
             owner.tasks.clear()
         self._owners.clear()
+        self._schedulers.clear()
 
 
 def _owner_of(handle: asyncio.Handle) -> Owner:

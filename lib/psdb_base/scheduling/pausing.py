@@ -1,9 +1,13 @@
 """The two ways in which long work yields to the event loop (decision 0023).
 
-Both charge one counter of steps, and yield for one iteration after every `PAUSE_STEPS`. A coroutine
-awaits `yield_point`. Synchronous code calls `pace`: the query language and the codecs are ordinary
-functions, yet one call on a large document can take seconds. A request therefore runs in a greenlet
-(`hosted`), which `pace` can suspend.
+Work runs in slices. A request begins its first one at once, and waits for a turn of the `scheduler`
+before each further one. A coroutine offers to end its slice by awaiting `yield_point`. Synchronous
+code calls `pace`: the query language and the codecs are ordinary functions, yet one call on a large
+document can take seconds. A request therefore runs in a greenlet (`hosted`), which `pace` can
+suspend.
+
+Both calls count steps. In a server process the clock ends a slice, so a wrong count does little
+harm. Elsewhere a slice has `PAUSE_STEPS`, so that the simulator can replay it.
 
 A pause is an implicit `await`, so it happens only if every function on the stack tolerates one:
 
@@ -30,6 +34,7 @@ from typing import Any, Final, TypeVar, cast
 from greenlet import getcurrent, greenlet
 
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.scheduling.scheduler import SLICE_SECONDS, Scheduler, Turn, running
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -37,7 +42,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 CHECK: Final[ContextVar[Callable[[int], None] | None]] = ContextVar("CHECK", default=None)
 """Raises if the running operation must stop. It receives a count of steps, or 0 after a pause."""
 PAUSE_STEPS: Final = 20_000
-"""The steps between two pauses. A step is about a microsecond of work."""
+"""The steps of a slice that no clock ends. A step is about a microsecond of work."""
 BYTES_PER_STEP: Final = 32
 """The bytes that a BSON or JSON library call processes in one step."""
 LARGE_BYTES: Final = 256 * 1024
@@ -50,12 +55,12 @@ _PURE_PACKAGES: Final = ("psdb_base.", "psdb_query.")
 _AWAITS: Final = 0x80 | 0x100 | 0x200
 """The code flags of coroutines, generator-based coroutines and asynchronous generators."""
 _CALLS_PER_COUNT: Final = 32
-_PAUSES_PER_MAINTENANCE: Final = 8
+_CLOCK_STEPS: Final = 256
+"""`pace` reads the clock once in this many steps."""
+_MAINTENANCE_STEPS: Final = 8 * PAUSE_STEPS
 _CHECK_SECONDS: Final = 0.05
-_PAUSED: Final = object()
 _pausable: Final[set[types.CodeType]] = set()
 _pure_modules: Final[set[str]] = set()
-_pending = [0]
 
 
 class TooLongError(Exception):
@@ -110,44 +115,64 @@ def pace(steps: int, *, may_stop: bool = False) -> None:
     With `may_stop`, an interruption is raised even where no pause is possible. That is for loops
     whose length a client's expression decides.
     """
-    _pending[0] += steps
-    if _pending[0] < PAUSE_STEPS:
+    total = running.steps = running.steps + steps
+    if total < PAUSE_STEPS and (total % _CLOCK_STEPS >= steps or not running.end):
         return
+    runner, frame = getcurrent(), sys._getframe(1)  # noqa: SLF001
     head_start = PAUSE_STEPS * 7 // 8  # after a missed pause, the next attempt follows soon
-    taken, _pending[0] = max(1, _pending[0] - head_start * Pause.is_overdue), 0
-    runner, check, frame = getcurrent(), CHECK.get(), sys._getframe(1)  # noqa: SLF001
-    if type(runner) is _Runner:
+    taken = max(1, total - head_start * Pause.is_overdue)
+    if type(runner) is _Runner and _is_over():
         if may_pause(frame):
-            Pause.count += 1
-            runner.switch_back(_PAUSED)
-            if check is not None:
-                check(0)
+            running.unmaintained += total
+            _pause(runner, Scheduler.current().enqueue())
             return
-        Pause.is_overdue, _pending[0] = True, head_start
+        Pause.is_overdue = True
+    if total < PAUSE_STEPS:
+        return
+    running.steps = head_start if Pause.is_overdue and type(runner) is _Runner else 0
     if may_pause(frame, up_to=within_slice):
         raise TooLongError
-    if may_stop and check is not None:
+    if may_stop and (check := CHECK.get()) is not None:
         check(taken)
+
+
+def _is_over() -> bool:
+    return running.clock() >= running.end if running.end else running.steps >= PAUSE_STEPS
+
+
+def _pause(runner: _Runner, until: asyncio.Future[Any]) -> None:
+    Pause.count += 1
+    runner.switch_back(until)
+    if (check := CHECK.get()) is not None:
+        check(0)
 
 
 def is_slice_over(steps: int) -> bool:
     """Count steps of work, and return whether the caller must now yield by its own means."""
-    _pending[0] += steps
-    if _pending[0] < PAUSE_STEPS and not Pause.is_overdue:
+    running.steps += steps
+    if not (Pause.is_overdue or _is_over()):
+        if running.steps >= PAUSE_STEPS:  # the count runs ahead of the clock
+            running.steps = 0
         return False
-    _pending[0] = 0
+    running.steps = 0
     return True
 
 
 async def yield_point(documents: int | None = None) -> bool:
     """Count the steps of handling some documents, and return whether that made the caller yield.
 
-    Without a count, the caller has done a whole slice of work.
+    Without a count, the caller has done a whole slice of steps.
     """
     if not is_slice_over(PAUSE_STEPS if documents is None else _steps_of(documents)):
         return False
-    await asyncio.sleep(0)
+    await next_turn()
     return True
+
+
+async def next_turn() -> None:
+    """End the slice, however little of it was used."""
+    await Scheduler.current().enqueue()
+    running.steps = 0
 
 
 def count_work(documents: int, size: int) -> None:
@@ -155,27 +180,33 @@ def count_work(documents: int, size: int) -> None:
 
     A loop does not yield after its last part, but its caller may run the next loop at once.
     """
-    _pending[0] += _steps_of(documents) + size // BYTES_PER_STEP
+    running.steps += _steps_of(documents) + size // BYTES_PER_STEP
 
 
 def _steps_of(documents: int) -> int:
     return -(-documents * PAUSE_STEPS // YIELD_DOCUMENTS)
 
 
-def in_background(work: Callable[[], object], context: Context | None = None) -> None:
-    """Do one slice of work in each following iteration of the loop, while it returns true."""
+def in_background(
+    work: Callable[[], object], context: Context | None = None, *, is_awaited: bool = False
+) -> None:
+    """Call a function as long work, until it returns false. Each call is a whole slice of steps."""
+    scheduler = Scheduler.current()
 
-    def next_slice() -> None:
-        if work():
-            in_background(work)
+    def next_slice(_turn: object) -> None:
+        running.steps = 0
+        while work():
+            if is_slice_over(PAUSE_STEPS):
+                scheduler.enqueue(is_awaited=is_awaited).add_done_callback(next_slice)
+                return
 
-    asyncio.get_running_loop().call_soon(next_slice, context=context)
+    scheduler.enqueue(is_awaited=is_awaited).add_done_callback(next_slice, context=context)
 
 
 def within_slice(work: Callable[..., T], *arguments: Any) -> T:
     """Call a pausable function where no pause is possible. It raises TooLongError instead."""
     if type(getcurrent()) is not _Runner:
-        _pending[0] = 0  # the fast path begins a slice of its own
+        running.steps = 0  # the fast path begins a slice of its own
     return work(*arguments)
 
 
@@ -192,10 +223,7 @@ def off_loop(work: Callable[[], T]) -> Callable[[], T] | None:
     future = asyncio.ensure_future(submit(work))
     try:
         while not future.done():
-            Pause.count += 1
-            runner.switch_back(future)
-            if (check := CHECK.get()) is not None:
-                check(0)
+            _pause(runner, future)
     finally:
         future.cancel()
     return future.result
@@ -300,6 +328,20 @@ class _Runner(greenlet):  # type: ignore[misc]
                 outcome += (None, error)
             del resume, argument
 
+    def advance(self, message: object, steps: int, seconds: float) -> tuple[Any, float]:
+        """Run until the next pause or wait. Return its reason, and the seconds left in the slice.
+
+        Outside a turn of the scheduler, the slice has `seconds`.
+        """
+        is_in_turn, running.steps = bool(running.end), steps
+        if not is_in_turn:
+            running.begin(seconds)
+        outcome = self.switch(message)
+        Pause.is_overdue, seconds = False, running.end - running.clock()
+        if not is_in_turn:
+            running.end = 0.0
+        return outcome, seconds
+
     def switch_back(self, value: object) -> Any:
         """Return control to `_host`; raise the exception that it delivers on resumption."""
         message = self.parent.switch(value)
@@ -332,7 +374,7 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
         return cast("T", (yield from cast("Any", coroutine)))
     resume: Callable[[Any], Any] = coroutine.send
     argument: Any = None
-    pauses = steps = 0
+    steps, seconds = 0, SLICE_SECONDS
     while True:
         host: Any = getcurrent()
         try:
@@ -340,31 +382,21 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
         except (AttributeError, IndexError):
             runner = _new_runner(host)
         runner.parent, runner.gr_context = host, host.gr_context
-        _pending[0] = steps  # pauses must not depend on other requests
-        outcome = runner.switch((resume, argument))
-        Pause.is_overdue = False
+        # A slice continues after a wait, so that pauses do not depend on other requests.
+        outcome, seconds = runner.advance((resume, argument), steps, seconds)
         while type(outcome) is not list:
             argument = None
             try:
-                if outcome is _PAUSED:
-                    pauses += 1
-                    if pauses == 1:
-                        # A request begins while the loop handles I/O. The next slice would run
-                        # before the loop polls again, so others would wait for both.
-                        yield
-                    elif pauses % _PAUSES_PER_MAINTENANCE == 0 and Pause.maintain is not None:
-                        yield
-                        Pause.maintain()
-                    yield  # what `asyncio.sleep(0)` does
-                else:
-                    yield from _briefly(outcome).__await__()
+                yield from (outcome if type(outcome) is Turn else _briefly(outcome)).__await__()
             except BaseException as error:  # noqa: BLE001 -- raised at the pause point
                 argument = error
-            runner.parent, _pending[0] = getcurrent(), 0
-            outcome = runner.switch(argument)
-            Pause.is_overdue = False
+            if running.unmaintained >= _MAINTENANCE_STEPS and Pause.maintain is not None:
+                running.unmaintained = 0
+                Pause.maintain()
+            runner.parent = getcurrent()
+            outcome, seconds = runner.advance(argument, 0, seconds)
         runner.gr_context = argument = None
-        steps = _pending[0]
+        steps = running.steps
         runner.idle.append(runner)
         if outcome[1] is not None:
             if type(outcome[1]) is StopIteration:

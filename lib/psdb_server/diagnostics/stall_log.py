@@ -16,12 +16,15 @@ if TYPE_CHECKING:
     from psdb_world.ports import Stall, World
 
 
-def logging_stalls(world: World, registries: Sequence[Operations]) -> AbstractContextManager[None]:
+def logging_stalls(
+    world: World, registries: Sequence[Operations], millis: int
+) -> AbstractContextManager[None]:
     """Log the stalls of the event loop that some nodes share, for the duration of a block."""
     if world.stalls is None:
         return nullcontext()
     log = world.log.bind(component="COMMAND")
-    return world.stalls.watching(partial(_current_operation, registries), partial(_log, log))
+    current = partial(_current_operation, registries)
+    return world.stalls.watching(millis / 1000, current, partial(_log, log))
 
 
 def _current_operation(registries: Sequence[Operations]) -> Operation | None:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, Final
 
+from psdb_base.scheduling.scheduler import awaited
 from psdb_store.options import StoreOptions
 from psdb_world.background import BackgroundTasks
 
@@ -127,7 +128,8 @@ class CheckpointSchedule:
                 self._is_waiting = True
                 await self._ready()
                 self._is_waiting = False
-            await checkpoint()
+            with awaited(lambda: self.is_behind):
+                await checkpoint()
         finally:
             self._running, self._is_waiting = None, False
             self._progress.set()

@@ -38,6 +38,7 @@ from psdb_base.scheduling.pausing import (
     off_loop,
     pausable,
 )
+from psdb_base.scheduling.scheduler import awaited
 from psdb_store.errors import unknown_kind
 from psdb_store.indexes.builds import refill, refill_in_slices
 from psdb_store.indexes.index import IdIndex, Index
@@ -172,10 +173,11 @@ class Applier:
 
         No entry may be applied until this returns.
         """
-        if self._lines and is_catalog(self._lines[0]):
-            await self._build_indexes(slice_documents)
-        elif self._lines:
-            await hosted_for_all(self._compute(self._lines[0]))
+        with awaited():  # by all later entries
+            if self._lines and is_catalog(self._lines[0]):
+                await self._build_indexes(slice_documents)
+            elif self._lines:
+                await hosted_for_all(self._compute(self._lines[0]))
 
     @pausable
     async def _compute(self, line: bytes) -> None:

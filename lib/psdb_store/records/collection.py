@@ -28,6 +28,7 @@ from psdb_base.documents.repeated_names import with_single_id
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.memory_budget import MemoryBudget
+from psdb_base.scheduling.scheduler import awaited
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import IdIndex, Index
@@ -222,7 +223,8 @@ class Collection:
         """Make writers wait until the block ends. The collection must not be busy."""
         self.busy = event = asyncio.Event()
         try:
-            yield
+            with awaited():
+                yield
         finally:
             if self.busy is event:
                 self.busy = None

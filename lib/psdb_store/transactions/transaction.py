@@ -22,6 +22,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable, uninterrupted
+from psdb_base.scheduling.scheduler import awaited
 from psdb_store.log.entry import SessionPart
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.segments import WITH_PREPARED
@@ -356,7 +357,8 @@ class Transaction(RowWriter):
     async def compute_commit(self) -> ChangeSet | None:
         """Do most of the work of `commit` in slices. Return None if the catalog keeps changing."""
         for _ in range(ATTEMPTS_MAX):
-            changes = ChangeSet(self._writer, is_large=True).compute(self._final_rows())
+            with awaited():  # by every writer of its documents
+                changes = ChangeSet(self._writer, is_large=True).compute(self._final_rows())
             if changes.is_current:
                 return changes
             release_later([changes])

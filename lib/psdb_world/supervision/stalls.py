@@ -1,9 +1,9 @@
 """Detection of event-loop stalls, measured in the CPU time of the loop's thread.
 
-A profiling timer (`ITIMER_PROF`) raises a signal after every `TICK_SECONDS` of CPU time. The
-handler schedules a probe on the loop. The CPU time between two probes is therefore about one tick,
-unless a callback has kept the loop from running the second one. While a probe is overdue, the
-handler samples the interrupted code to find the cause.
+A profiling timer (`ITIMER_PROF`) raises a signal after every tick, a tenth of the shortest stall.
+The handler schedules a probe on the loop. The CPU time between two probes is therefore about one
+tick, unless a callback has kept the loop from running the second one. While a probe is overdue,
+the handler samples the interrupted code to find the cause.
 
 Requests pay nothing for this, and the timer stands still while the process is idle, suspended or
 waiting for a core. For the same reason, time that the loop spends blocked in a system call is not
@@ -24,8 +24,7 @@ from typing import Final
 
 from psdb_world.ports import Stall
 
-STALL_SECONDS: Final = 0.25
-TICK_SECONDS: Final = 0.025
+_TICKS_PER_STALL: Final = 10
 _STACK_FRAMES: Final = 8
 
 
@@ -38,15 +37,16 @@ class RealStallMonitor:
         self.count = 0
         self.longest_ms = 0
         self._cpu_seconds = cpu_seconds
-        self._probed = self._sampled = 0.0
+        self._probed = self._sampled = self._stall_seconds = self._tick_seconds = 0.0
         self._probe_is_pending = False
         self._seconds: dict[object, dict[tuple[str, ...], float]] = {}
         """The sampled time by cause and stack."""
 
     @contextmanager
     def watching(
-        self, current: Callable[[], object], report: Callable[[Stall], None]
+        self, seconds: float, current: Callable[[], object], report: Callable[[Stall], None]
     ) -> Iterator[None]:
+        self._stall_seconds, self._tick_seconds = seconds, seconds / _TICKS_PER_STALL
         loop = asyncio.get_running_loop()
 
         def on_tick(_signal: int, frame: FrameType | None) -> None:
@@ -62,7 +62,7 @@ class RealStallMonitor:
         previous = signal.signal(signal.SIGPROF, on_tick)
         # Restart interrupted system calls, since C libraries may not retry them.
         signal.siginterrupt(signal.SIGPROF, False)
-        signal.setitimer(signal.ITIMER_PROF, TICK_SECONDS, TICK_SECONDS)
+        signal.setitimer(signal.ITIMER_PROF, self._tick_seconds, self._tick_seconds)
         try:
             yield
         finally:
@@ -77,7 +77,7 @@ class RealStallMonitor:
         """
         now = self._cpu_seconds()
         elapsed, self._sampled = now - self._sampled, now
-        if now - self._probed > 2 * TICK_SECONDS:
+        if now - self._probed > 2 * self._tick_seconds:
             stacks, stack = self._seconds.setdefault(current(), {}), _stack_of(frame)
             stacks[stack] = stacks.get(stack, 0.0) + elapsed
 
@@ -86,7 +86,7 @@ class RealStallMonitor:
         elapsed, self._probed = now - self._probed, now
         seconds, self._seconds = self._seconds, {}
         self._probe_is_pending = False
-        if elapsed > STALL_SECONDS:
+        if elapsed > self._stall_seconds:
             cpu_ms = round(elapsed * 1000)
             self.count += 1
             self.longest_ms = max(self.longest_ms, cpu_ms)

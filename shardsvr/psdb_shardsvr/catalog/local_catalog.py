@@ -11,7 +11,6 @@ from psdb_base.collection_definitions import STORED_FUNCTIONS
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.scheduling.pausing import yield_point
 from psdb_query.stages.namespaces import foreign_names
 from psdb_query.stored_definitions import upgraded
 from psdb_server.arguments.namespaces import BUCKETS, check_new_collection_name, series_name
@@ -58,7 +57,7 @@ class LocalCatalog:
         cancel_on_timeout(task)
         try:
             with nullcontext() if works else waiting():
-                await yield_point()  # most changes end in their first step
+                await asyncio.sleep(0)  # most changes end in their first step
                 if op is not None:
                     await self._watch(task, op)
                 return await shield(task)

@@ -15,6 +15,7 @@ from bson.binary import Binary
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
+from psdb_base.scheduling.scheduler import awaited
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import PROFILE, dropped
 from psdb_shardsvr.migration.context import Migrations
@@ -55,7 +56,8 @@ async def clone_database(migrations: Migrations, op: Operation, args: Document) 
             )
             op.check()
         for collection in cloned:
-            await _clone(op, send, identifier, collection)
+            with awaited():
+                await _clone(op, send, identifier, collection)
         await send({**command, "step": "end"})
         spec = migrations.sharding.records.find(names.COORDINATORS, identifier)
         if spec is None:

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.scheduler import awaited
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
@@ -193,13 +194,18 @@ class CriticalSections:
                 Code.LOCK_BUSY, f"a multi-document write or transaction of {ns} does not end"
             ) from None
 
+    def _is_blocked(self, ns: str) -> bool:
+        names = (*self.closed, *self.barriers.values())
+        return any(_is_within(ns, name) for name in names)
+
     @contextmanager
     def writing(self, *namespaces: str) -> Iterator[None]:
         """Register a write that cannot stop halfway, so that `wait_for_writers` waits for it."""
         for ns in namespaces:
             self.multi_writes[ns] = self.multi_writes.get(ns, 0) + 1
         try:
-            yield
+            with awaited(lambda: any(map(self._is_blocked, namespaces))):
+                yield
         finally:
             for ns in namespaces:
                 self.multi_writes[ns] -= 1

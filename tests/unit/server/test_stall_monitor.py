@@ -9,8 +9,9 @@ from collections.abc import Iterator
 import pytest
 
 from psdb_world.ports import Stall
-from psdb_world.supervision.stalls import TICK_SECONDS, RealStallMonitor
+from psdb_world.supervision.stalls import RealStallMonitor
 
+TICK_SECONDS = 0.025
 Ticks = list[tuple[str, float]]
 
 
@@ -30,7 +31,7 @@ def watch(*callbacks: Ticks) -> tuple[list[Stall], RealStallMonitor]:
 
     async def run() -> None:
         nonlocal now, running
-        with monitor.watching(lambda: running, stalls.append):
+        with monitor.watching(0.25, lambda: running, stalls.append):
             for ticks in callbacks:
                 for name, seconds in ticks:
                     now, running = now + seconds, name
@@ -82,7 +83,7 @@ def test_the_stack_is_that_of_the_function_with_the_most_time() -> None:
             recursive(depth - 1)
 
     async def run() -> None:
-        with RealStallMonitor(lambda: now).watching(lambda: "find", stalls.append):
+        with RealStallMonitor(lambda: now).watching(0.25, lambda: "find", stalls.append):
             spend(*[TICK_SECONDS] * 4)
             recursive(5)
             spend(3 * TICK_SECONDS)

@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.scheduling.pausing import hosted, paced, yield_point
+from psdb_base.scheduling.pausing import hosted, next_turn, paced
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import check_field_name
 from psdb_query.sizes import check_results, sizes_of
@@ -155,7 +155,7 @@ class _Turn:
         is_free = not self._lock.locked()
         self._is_held = await self._lock.acquire()
         if is_free:  # the previous turn may have ended in this iteration
-            await yield_point()
+            await next_turn()
 
     def end(self) -> None:
         if self._is_held:

@@ -19,7 +19,7 @@ from psdb_world.futures import shield
 from psdb_world.log import Logger
 
 APPLY_ENTRIES: Final = 128
-"""The maximum number of entries that a follower applies per loop iteration."""
+"""The maximum number of entries that a follower applies without a pause."""
 
 
 class ApplyDriver(Protocol):
@@ -41,8 +41,8 @@ class ApplyLoop:
     """Advances the engine to the Raft commit index.
 
     A leader has already executed the entries, so it advances in one step. A follower applies one
-    batch per loop iteration. It prepares an entry in slices first if that is large or creates an
-    index. A delayed member stops before the first entry that is not due.
+    batch at a time. It prepares an entry in slices first if that is large or creates an index. A
+    delayed member stops before the first entry that is not due.
 
     Attributes:
         committed: The Raft commit index.
@@ -52,6 +52,7 @@ class ApplyLoop:
         self.committed = committed
         self._ahead_in = 0  # the term for which `catch_up` applies entries, committed or not
         self._driver = driver
+        self._is_queued = False
         self._preparing: asyncio.Task[None] | None = None
 
     def advance(self, index: int) -> None:
@@ -85,10 +86,21 @@ class ApplyLoop:
             if target <= engine.commit_index:
                 return
         engine.raft_log.advance_commit(target)
-        if engine.commit_index < self.committed:
-            in_background(self.run)
+        if engine.commit_index < self.committed and not self._is_queued:
+            self._is_queued = True
+            in_background(self._run_queued, is_awaited=True)  # by reads, and by an election
         driver.on_progress()
         driver.schedule()
+
+    def _run_queued(self) -> bool:
+        """Apply a batch, and return whether to go on. What prevents one calls `run` later."""
+        engine = self._driver.engine
+        applied = engine.commit_index
+        try:
+            self.run()
+        finally:
+            self._is_queued = applied < engine.commit_index < self.committed
+        return self._is_queued
 
     def _due(self, index: int) -> int:
         """Return the last position up to `index` whose entry need not wait for a delay."""

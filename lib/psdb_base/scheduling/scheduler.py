@@ -1,0 +1,190 @@
+"""The scheduler, which divides the time of an event loop between short and long work.
+
+Work is short until it has used one slice (see `pausing`). Short work runs as soon as the loop finds
+it ready. Long work waits in one queue, from which one entry at a time gets a turn:
+
+1. when the loop has been idle for a few iterations. A write takes about 15 iterations, so it waits
+   for one slice instead of 15, however many entries the queue has;
+2. or when short work has kept the loop so busy that long work is owed a slice. A flood of short
+   requests therefore slows long work, but cannot stop it.
+
+An entry that has had its turn returns to the end of the queue, so all get equal time. Work that
+others wait for (`awaited`) overtakes the rest, or they would wait for the whole queue as well.
+
+An event loop does not tell whether callbacks are ready. The scheduler runs in every iteration while
+its queue is not empty, and infers that from the time that has passed since the previous one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import Context, ContextVar
+from typing import Any, Final
+
+SLICE_SECONDS: Final = 0.002
+"""The length of a turn, and so the usual wait of a short request that arrives during one."""
+IDLE_SECONDS: Final = 0.000_025
+"""An iteration that takes less has run nothing of a request."""
+_IDLE_ITERATIONS: Final = 3
+"""One is not enough, since a request has steps that only pass a result on."""
+_SHARE: Final = 0.5
+"""The seconds that long work is owed for each second of short work: a third of a busy loop."""
+_OWED_SECONDS_MAX: Final = 0.02
+"""The longest turn. It is reached only if one iteration of short work takes twice as long."""
+_OVERTAKES_MAX: Final = 3
+"""The consecutive turns that awaited work takes from the head of the queue."""
+
+_CLAIMS: Final[ContextVar[tuple[list[Callable[[], object]], ...]]] = ContextVar(
+    "CLAIMS", default=()
+)
+"""For each `awaited` block around the running code, its condition, or nothing once it has ended."""
+
+
+def _always() -> bool:
+    return True
+
+
+def _no_time() -> float:
+    return 0.0
+
+
+class Slice:
+    """The state of the slice that is running.
+
+    Attributes:
+        clock: Returns the time, if slices end by it; see `use_clock`.
+        end: The time at which it is over, or 0 if its steps decide.
+        steps: The steps of work that it has counted.
+        unmaintained: The steps of all paused work since the last `Pause.maintain`.
+    """
+
+    __slots__ = ("clock", "end", "steps", "unmaintained")
+
+    def __init__(self) -> None:
+        self.clock: Callable[[], float] = _no_time
+        self.end = 0.0
+        self.steps = self.unmaintained = 0
+
+    def begin(self, seconds: float) -> None:
+        if self.clock is not _no_time:
+            self.end = self.clock() + seconds
+
+
+running: Final = Slice()
+
+
+class Turn(asyncio.Future[None]):
+    """A place in the queue. It is done when its owner may run a slice."""
+
+    claims: tuple[list[Callable[[], object]], ...]
+
+    @property
+    def is_awaited(self) -> bool:
+        return any(condition() for claim in self.claims for condition in claim)
+
+
+class Scheduler:
+    """The queue of long work of one event loop, or of one simulated machine.
+
+    Args:
+        clock: Returns seconds. With one that stands still, the loop always appears idle.
+        context: That of the scheduler's own callbacks, which must not retain a request's.
+    """
+
+    def __init__(
+        self, clock: Callable[[], float] = _no_time, context: Context | None = None
+    ) -> None:
+        self._clock = clock
+        self._context = Context() if context is None else context
+        self._queue: deque[Turn] = deque()
+        self._is_running = False
+        self._looked_at = self._owed_seconds = 0.0
+        self._idle_iterations = self._overtakes = 0
+
+    @staticmethod
+    def current() -> Scheduler:
+        """Return the `scheduler` of the running loop. A loop without one gets one with no clock."""
+        loop: Any = asyncio.get_running_loop()
+        try:
+            scheduler: Scheduler = loop.scheduler
+        except AttributeError:
+            scheduler = loop.scheduler = Scheduler()
+        return scheduler
+
+    def enqueue(self, *, is_awaited: bool = False) -> Turn:
+        """Join the queue. `is_awaited` has the effect of an `awaited` block."""
+        turn = Turn()
+        turn.claims = ([_always],) if is_awaited else _CLAIMS.get()
+        self._queue.append(turn)
+        if not self._is_running:
+            self._is_running = True
+            self._soon(self._resume)
+        return turn
+
+    def _soon(self, callback: Callable[..., None], *arguments: object) -> None:
+        asyncio.get_running_loop().call_soon(callback, *arguments, context=self._context)
+
+    def _resume(self) -> None:
+        """Begin to measure short work. After a turn, this runs directly behind its slice."""
+        self._is_running, running.end = bool(self._queue), 0.0
+        if self._is_running:
+            self._looked_at, self._idle_iterations = self._clock(), 0
+            self._soon(self._look)
+
+    def _look(self) -> None:
+        now = self._clock()
+        seconds, self._looked_at = now - self._looked_at, now
+        if seconds < IDLE_SECONDS:
+            self._idle_iterations += 1
+        else:
+            self._idle_iterations = 0
+            self._owed_seconds += seconds * _SHARE
+        if self._idle_iterations < _IDLE_ITERATIONS and self._owed_seconds < SLICE_SECONDS:
+            self._soon(self._look)
+            return
+        if (turn := self._take()) is not None:
+            # The loop runs these two and `_resume` in a row.
+            seconds = min(max(SLICE_SECONDS, self._owed_seconds), _OWED_SECONDS_MAX)
+            self._soon(running.begin, seconds)
+            turn.set_result(None)
+        self._owed_seconds = 0.0
+        self._soon(self._resume)
+
+    def _take(self) -> Turn | None:
+        """Remove the entry whose turn it is."""
+        queue = self._queue
+        while queue and queue[0].cancelled():
+            queue.popleft()
+        if self._overtakes < _OVERTAKES_MAX:
+            for turn in queue:
+                if turn.claims and turn.is_awaited and not turn.cancelled():
+                    self._overtakes += 1
+                    queue.remove(turn)
+                    return turn
+        self._overtakes = 0
+        return queue.popleft() if queue else None
+
+
+def use_clock(clock: Callable[[], float]) -> None:
+    """Let a real clock end slices and measure the running loop, which must be the only one."""
+    loop: Any = asyncio.get_running_loop()
+    running.clock, loop.scheduler = clock, Scheduler(clock)
+
+
+@contextmanager
+def awaited(condition: Callable[[], object] = _always) -> Iterator[None]:
+    """Put the long work of a block at the head of the queue while others wait for it.
+
+    That includes the tasks that the block starts, until it ends.
+    """
+    claim = [condition]
+    token = _CLAIMS.set((*filter(None, _CLAIMS.get()), claim))
+    try:
+        yield
+    finally:
+        claim.clear()
+        with suppress(ValueError):  # an abandoned coroutine is closed in another context
+            _CLAIMS.reset(token)
