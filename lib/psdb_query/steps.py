@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import CHECK, CHUNK, PAUSE_STEPS, TooLongError, pace, paced
+from psdb_base.scheduling.pausing import CHECK, CHUNK, TooLongError, pace, paced
 
 LONG_ARRAY: Final = 100_000
 WEIGHT_MAX: Final = 12_500_000
@@ -21,11 +21,11 @@ WEIGHT_MAX: Final = 12_500_000
 
 @contextmanager
 def limited(max_steps: int) -> Iterator[None]:
-    """Raise TooLongError if the block takes more than `max_steps` steps."""
+    """Raise TooLongError if the block's interruptible loops take more than `max_steps` steps."""
     outer_check, taken = CHECK.get(), [0]
 
     def check(steps: int) -> None:
-        taken[0] += steps or PAUSE_STEPS
+        taken[0] += steps
         if taken[0] > max_steps:
             raise TooLongError
         if outer_check is not None:

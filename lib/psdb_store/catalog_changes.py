@@ -440,9 +440,7 @@ class CatalogChanges:
     ) -> None:
         try:
             with self._index_build_context(c):
-                await builds.build(
-                    c, indexes, self._slice_documents, lambda: self._journal.end.index, progress
-                )
+                await builds.build(c, indexes, self._slice_documents, progress)
             with waiting():
                 async with self._exclusive_for(ns, *(index.spec for index in indexes)):
                     builds.check_not_aborted(c, indexes)

@@ -17,11 +17,11 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context
-from itertools import accumulate, compress
+from itertools import accumulate, compress, count
 from typing import Any, Final
 
-_THRESHOLDS: Final = (5000, 2, 2)
-"""These allow at most one full collection per 45,000 or so new containers.
+_THRESHOLDS: Final = (5000, 1, 1)
+"""These allow at most one full collection per 30,000 or so new containers.
 
 The first exceeds the containers of a typical batch of documents, which are thus freed unvisited.
 """
@@ -29,13 +29,16 @@ RELEASE_OBJECTS: Final = 8192
 """The number of references that are dropped in one slice."""
 _LEAVES: Final = frozenset({bool, bytes, float, int, str, type(None)})
 """Common types whose objects refer to no others."""
-_SURVIVORS_MAX: Final = 20_000
+_SURVIVORS_MAX: Final = 10_000
 """The survivors of a full collection are frozen if there are more than this many."""
 _FEW: Final = 64
 _WHOLE_SLICES: Final = 32
 """A container of up to this many slices is opened at once, which is cheaper than emptying it."""
 _HUGE_BYTES: Final = 4 * 1024 * 1024
 """Containers of this total size take long to visit or free, however few they are."""
+_TURNS: Final = count()
+_TURNS_PER_YOUNG_CHECK: Final = 4
+_TURNS_PER_HUGE_CHECK: Final = 80
 
 
 def gc_freeze() -> None:
@@ -56,14 +59,27 @@ def keep_pauses_short() -> None:
     gc.callbacks.append(_on_collection)
 
 
-def freeze_huge() -> None:
-    """Freeze the huge containers that have appeared since the last call.
+def after_turn() -> None:
+    """Do in small parts the work that long work would otherwise leave for one collection.
 
-    Filling a container with strings or numbers triggers no collection. Without this, the next one
-    would visit all such containers of a long request at once.
+    Filling a container with strings or numbers triggers no collection, so the next one would visit
+    all the huge containers of a long request at once.
     """
-    if _are_huge(gc.get_objects()):
+    turn = next(_TURNS)
+    if turn % _TURNS_PER_HUGE_CHECK == 0 and _are_huge(gc.get_objects()):
         gc_freeze()
+    elif turn % _TURNS_PER_YOUNG_CHECK == 0:
+        collect_young()
+
+
+def collect_young() -> None:
+    """Run a collection if there are many new containers that have not triggered one.
+
+    Python counts them net of the freed ones. While a cache replaces old documents with new ones,
+    that count stays at zero, and hundreds of thousands would wait for the next collection.
+    """
+    if len(gc.get_objects(generation=0)) > 2 * _THRESHOLDS[0]:
+        gc.collect()
 
 
 def _on_collection(phase: str, info: dict[str, int]) -> None:
@@ -83,7 +99,7 @@ def referents(value: object) -> list[object]:
 
 
 def release_later(objects: list[Any]) -> None:
-    """Empty a list in the background, one slice per iteration of the event loop."""
+    """Empty a list in the background, in slices."""
     # Startup imports this module first, to pause the collector for the others.
     from psdb_base.scheduling.pausing import in_background
 

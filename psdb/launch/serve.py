@@ -244,8 +244,7 @@ async def _serve(
     # The loop would track each stage of each pipeline, only to close those left at exit.
     sys.set_asyncgen_hooks(firstiter=None)
     collector.keep_pauses_short()
-    scheduler.use_clock(time.perf_counter)
-    Pause.maintain = collector.freeze_huge
+    scheduler.use_clock(time.perf_counter).after_turn = collector.after_turn
     LargeDocuments.building = collector.freezing
     Pause.submit = partial(world.disk.submit, "long calls")
     try:
@@ -412,6 +411,7 @@ async def _trim_memory(world: World) -> None:
             await asyncio.sleep(_TRIM_SECONDS)
             if world.memory is not None:
                 await world.memory.trim()
+            collector.collect_young()
         collector.collect()
 
 

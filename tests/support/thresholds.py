@@ -325,11 +325,7 @@ _BY_MODULE = {
         "_RUNS_BYTES_MAX": SIZES,
         "_SPILLED_LEAVES": FEW,
     },
-    "psdb_store.indexes.builds": {
-        "_LONG_RECORDS": FEW,
-        "_QUIET_BATCHES": (0, 1),
-        "_VECTORIZED_MIN": FEW,
-    },
+    "psdb_store.indexes.builds": {"_LONG_RECORDS": FEW, "_VECTORIZED_MIN": FEW},
     "psdb_store.indexes.index": {"_RECENT_ENTRIES_MAX": FEW},
     "psdb_store.indexes.merging_tree": {"MERGE_ENTRIES": FEW, "_READ_ENTRIES": FEW},
     "psdb_store.indexes.wildcard": {"_CACHED_CHARACTERS_MAX": SIZES},
@@ -347,7 +343,7 @@ _BY_MODULE = {
     "psdb_store.records.record_cache": {
         "_OPEN_FILES": FEW,
         "_STALE_BYTES_MIN": FEW,
-        "_UNCACHED_BYTES_MAX": LARGE,
+        "UNCACHED_BYTES_MAX": LARGE,
     },
     "psdb_store.files.line_reader": {"_GAP_BYTES": SIZES, "_PIECE_BYTES": SIZES},
     "psdb_store.pages.directory": {"PAGE_RECORDS": SEVERAL},

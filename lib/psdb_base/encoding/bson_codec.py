@@ -24,6 +24,7 @@ from bson.errors import InvalidBSON, InvalidDocument
 from psdb_base.documents.repeated_names import has_repeated_names
 from psdb_base.documents.values import Document
 from psdb_base.encoding import exact_codec
+from psdb_base.encoding.document_arrays import array_of
 from psdb_base.encoding.exact_codec import (
     NESTED_LEVEL_BYTES_MIN,
     RESERVED_NAME,
@@ -91,9 +92,6 @@ _CROWDED_BYTES: Final = 2**21
 _CROWDED_CONTAINERS: Final = 50_000
 """Beyond these, garbage collections would take a third of the time to decode a document."""
 _size_at: Final = struct.Struct("<I").unpack_from
-_ARRAY_ELEMENT_HEADERS: Final = [b"\x03%d\0" % position for position in range(1024)]
-_JOINED_BYTES_MIN: Final = 200
-"""For many smaller documents, formatting beats `join`, which needs 80 bytes for each piece."""
 _POSITIVE_NOT_FINITE: Final = re.compile(rb"\x7f(?<=[\xf0-\xff]\x7f)")
 _NEGATIVE_NOT_FINITE: Final = re.compile(rb"\xff(?<=[\xf0-\xff]\xff)")
 """A pattern that starts with a literal byte is searched many times as fast."""
@@ -304,30 +302,6 @@ def documents_in(array: bytes) -> list[bytes]:
     if end != last:
         raise MongoError(Code.INVALID_BSON, "an array of documents was expected")
     return raws
-
-
-def array_of(raws: list[bytes]) -> bytes:
-    """Build a complete BSON array from encoded documents."""
-    return b"".join(array_parts(raws)[1])
-
-
-def array_parts(raws: list[bytes]) -> tuple[int, list[bytes]]:
-    """Return the size and the pieces of that array, so that a caller can embed it with one copy."""
-    count = len(raws)
-    parts: list[Any] = [b"\0"] * (2 * count + 2)
-    # An element has a type, a key and a NUL. A key has one more digit for each power of ten.
-    size, power = 5 + 3 * count + sum(map(len, raws)), 10
-    while power < count:
-        size, power = size + count - power, power * 10
-    parts[0], parts[2::2] = size.to_bytes(4, "little"), raws
-    if count <= len(_ARRAY_ELEMENT_HEADERS):
-        parts[1:-1:2] = _ARRAY_ELEMENT_HEADERS[:count]
-    elif size >= count * _JOINED_BYTES_MIN:
-        parts[1:-1:2] = (b"\x03%d\0 " * count % tuple(range(count))).split()
-    else:
-        parts[1:-1:2] = range(count)
-        return size, [parts.pop(0), (b"\x03%d\0%b" * count + b"%b") % tuple(parts)]
-    return size, parts
 
 
 def with_size(rest: bytes) -> bytes:

@@ -10,7 +10,7 @@ from psdb_base.scheduling.pausing import pace, paced
 
 T = TypeVar("T")
 
-RUN: Final = 16_384
+RUN: Final = 4096
 """The number of items that are sorted in one call."""
 _SAMPLES_PER_RUN: Final = 64
 

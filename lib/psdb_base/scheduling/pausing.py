@@ -57,7 +57,6 @@ _AWAITS: Final = 0x80 | 0x100 | 0x200
 _CALLS_PER_COUNT: Final = 32
 _CLOCK_STEPS: Final = 256
 """`pace` reads the clock once in this many steps."""
-_MAINTENANCE_STEPS: Final = 8 * PAUSE_STEPS
 _CHECK_SECONDS: Final = 0.05
 _pausable: Final[set[types.CodeType]] = set()
 _pure_modules: Final[set[str]] = set()
@@ -86,10 +85,8 @@ class Pause:
         is_overdue: The running request has missed a pause, so its next yield point should yield.
         count: The pauses so far. If a call leaves it unchanged, no other request ran meanwhile.
         submit: Runs a function on the thread of `off_loop`. Only a server process has one.
-        maintain: Does periodic work of the process during a long request, if there is any.
     """
 
-    maintain: Callable[[], None] | None = None
     submit: Callable[[Callable[[], Any]], Awaitable[Any]] | None = None
     is_overdue = False
     count = 0
@@ -123,7 +120,8 @@ def pace(steps: int, *, may_stop: bool = False) -> None:
     taken = max(1, total - head_start * Pause.is_overdue)
     if type(runner) is _Runner and _is_over():
         if may_pause(frame):
-            running.unmaintained += total
+            if may_stop and (check := CHECK.get()) is not None:
+                check(min(total, PAUSE_STEPS))
             _pause(runner, Scheduler.current().enqueue())
             return
         Pause.is_overdue = True
@@ -390,9 +388,6 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
                 yield from (outcome if type(outcome) is Turn else _briefly(outcome)).__await__()
             except BaseException as error:  # noqa: BLE001 -- raised at the pause point
                 argument = error
-            if running.unmaintained >= _MAINTENANCE_STEPS and Pause.maintain is not None:
-                running.unmaintained = 0
-                Pause.maintain()
             runner.parent = getcurrent()
             outcome, seconds = runner.advance(argument, 0, seconds)
         runner.gr_context = argument = None

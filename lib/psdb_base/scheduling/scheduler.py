@@ -58,15 +58,14 @@ class Slice:
         clock: Returns the time, if slices end by it; see `use_clock`.
         end: The time at which it is over, or 0 if its steps decide.
         steps: The steps of work that it has counted.
-        unmaintained: The steps of all paused work since the last `Pause.maintain`.
     """
 
-    __slots__ = ("clock", "end", "steps", "unmaintained")
+    __slots__ = ("clock", "end", "steps")
 
     def __init__(self) -> None:
         self.clock: Callable[[], float] = _no_time
         self.end = 0.0
-        self.steps = self.unmaintained = 0
+        self.steps = 0
 
     def begin(self, seconds: float) -> None:
         if self.clock is not _no_time:
@@ -92,7 +91,12 @@ class Scheduler:
     Args:
         clock: Returns seconds. With one that stands still, the loop always appears idle.
         context: That of the scheduler's own callbacks, which must not retain a request's.
+
+    Attributes:
+        after_turn: Does the periodic work of the process that long work makes necessary.
     """
+
+    after_turn: Callable[[], object] = staticmethod(_always)
 
     def __init__(
         self, clock: Callable[[], float] = _no_time, context: Context | None = None
@@ -128,8 +132,8 @@ class Scheduler:
         asyncio.get_running_loop().call_soon(callback, *arguments, context=self._context)
 
     def _resume(self) -> None:
-        """Begin to measure short work. After a turn, this runs directly behind its slice."""
-        self._is_running, running.end = bool(self._queue), 0.0
+        """Begin to measure short work."""
+        self._is_running = bool(self._queue)
         if self._is_running:
             self._looked_at, self._idle_iterations = self._clock(), 0
             self._soon(self._look)
@@ -146,12 +150,17 @@ class Scheduler:
             self._soon(self._look)
             return
         if (turn := self._take()) is not None:
-            # The loop runs these two and `_resume` in a row.
+            # The loop runs these two and `_end_turn` in a row.
             seconds = min(max(SLICE_SECONDS, self._owed_seconds), _OWED_SECONDS_MAX)
             self._soon(running.begin, seconds)
             turn.set_result(None)
         self._owed_seconds = 0.0
-        self._soon(self._resume)
+        self._soon(self._end_turn)
+
+    def _end_turn(self) -> None:
+        running.end = 0.0
+        self.after_turn()
+        self._resume()
 
     def _take(self) -> Turn | None:
         """Remove the entry whose turn it is."""
@@ -168,10 +177,11 @@ class Scheduler:
         return queue.popleft() if queue else None
 
 
-def use_clock(clock: Callable[[], float]) -> None:
+def use_clock(clock: Callable[[], float]) -> Scheduler:
     """Let a real clock end slices and measure the running loop, which must be the only one."""
     loop: Any = asyncio.get_running_loop()
     running.clock, loop.scheduler = clock, Scheduler(clock)
+    return Scheduler.current()
 
 
 @contextmanager

@@ -36,6 +36,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.limits import NESTING_STORED_MAX
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.keys import numbered
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.segments import (
@@ -422,7 +423,7 @@ def used_strings(strings: Sequence[str], codes: Ints) -> tuple[Sequence[str], In
     if len(strings) <= len(codes):
         return strings, codes
     numbers, first = factorize([codes], len(codes))
-    return list(map(strings.__getitem__, codes[first].tolist())), numbers
+    return list(map(strings.__getitem__, paced(codes[first].tolist()))), numbers
 
 
 def widened(tags: Array, data: Ints) -> Array:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from functools import partial
-from itertools import repeat, takewhile
+from itertools import chain, repeat, takewhile
 from operator import contains
 from typing import Any, Final, TypeAlias
 
@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from psdb_base.documents.paths import array_index
 from psdb_base.numpy_import import np
-from psdb_base.scheduling.pausing import paced
+from psdb_base.scheduling.pausing import chunks, paced
 from psdb_query.columnar.column import (
     ARRAY,
     DATE,
@@ -289,7 +289,8 @@ def _on_dictionary(tag: int, test_all: Callable[[Sequence[str]], Iterable[object
         if values.kinds != {tag}:
             return None
         texts, codes = used_strings(values.strings, values.data)
-        return np.fromiter(map(bool, test_all(texts)), bool, len(texts))[codes]
+        results = chain.from_iterable(map(test_all, chunks(texts)))
+        return np.fromiter(map(bool, results), bool, len(texts))[codes]
 
     return test
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 from psdb_base.documents import order
 from psdb_base.documents.values import Symbol
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.columnar.column import (
     ARRAY,
@@ -34,7 +35,7 @@ EXACT_BITS: Final = 53
 """A double represents every integer of up to this many bits."""
 
 _STRINGS_MAX: Final = 1 << 18
-"""The largest dictionary that is sorted, which cannot be done in steps."""
+"""The largest dictionary that is sorted. Row code needs less memory for a larger one."""
 _STRING_WORDS_MAX: Final = 8
 _SORT_ROWS_MAX: Final = 1 << 14
 """The most rows that one step sorts."""
@@ -97,14 +98,14 @@ def _ranks_by_row_code(column: Column) -> Ints:
 
 
 def _ranks(values: Sequence[Any]) -> Ints:
-    ranks = dict(zip(sorted(set(values)), count()))
-    return np.fromiter(map(ranks.__getitem__, values), np.int64)
+    ranks = dict(zip(paced(paced_sorted(set(paced(values)))), count()))
+    return np.fromiter(map(ranks.__getitem__, paced(values)), np.int64)
 
 
 def _string_keys(strings: Sequence[str], *, may_widen: bool) -> list[Ints]:
     """Return the ranks of strings, or else their bytes as words followed by their lengths."""
     if may_widen and len(strings) > _SORT_ROWS_MAX:
-        encoded = list(map(str.encode, strings))
+        encoded = list(map(str.encode, paced(strings)))
         lengths = np.fromiter(map(len, encoded), np.int64)
         width = int(lengths.max()) // 8 + 1
         if width <= _STRING_WORDS_MAX:

@@ -17,6 +17,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding.document_arrays import Piece, joined
 from psdb_base.scheduling.pausing import pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.arguments.fields import Field, FieldSet
@@ -49,7 +50,7 @@ class RawReply(Struct):
     A batch may take 16 MiB, so it comes in pieces, which are copied only into the message.
     """
 
-    content: bytes | list[bytes]
+    content: bytes | list[Piece]
     has_ok: bool = False
 
     def append(self, element: bytes) -> None:
@@ -59,7 +60,7 @@ class RawReply(Struct):
     @property
     def elements(self) -> bytes:
         if isinstance(self.content, list):
-            self.content = b"".join(self.content)
+            self.content = joined(self.content)
         return self.content
 
 

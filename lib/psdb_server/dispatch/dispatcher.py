@@ -168,6 +168,7 @@ class CommandNode(NodeBase):
             if message.flags & MORE_TO_COME:
                 return None
             ok = b"" if reply.has_ok else replies.OK_ELEMENT
+            CHECK.set(None)  # the cursor has advanced, so an interruption would lose the batch
             raw = replies.message_of(message.request_id, reply.content, ok + self.reply_times(op))
         except Exception as error:  # noqa: BLE001 -- the one place where errors become replies
             failure = error

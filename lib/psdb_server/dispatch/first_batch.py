@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import weakref
 
+from psdb_base.encoding.document_arrays import joined
 from psdb_base.scheduling.large_requests import retained
 from psdb_base.scheduling.pausing import pace, pausable
 from psdb_server.dispatch.command import Request
@@ -59,4 +60,4 @@ async def listing(request: Request, ns: str, rows: list[bytes], size: int) -> by
     """Return the `cursor` element of a reply whose documents are all known."""
     cursor, batch = await open_cursor(request, ns, ListSource(rows), size)
     pace(len(batch))
-    return b"".join(cursor_elements(cursor.id, ns, batch, b"firstBatch"))
+    return joined(cursor_elements(cursor.id, ns, batch, b"firstBatch"))

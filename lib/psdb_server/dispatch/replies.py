@@ -13,6 +13,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.encoding.document_arrays import Piece, array_pieces, joined
 from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.scheduling.pausing import pausable
 from psdb_server.auth.time_proofs import Proof
@@ -46,7 +47,7 @@ def cursor_elements(
     at: Timestamp | None = None,
     resume_token: str | None = None,
     invalidated: bool = False,
-) -> list[bytes]:
+) -> list[Piece]:
     """Return, in pieces, the `cursor` element of a `find`, `aggregate` or `getMore` reply.
 
     Args:
@@ -59,7 +60,7 @@ def cursor_elements(
         invalidated: A change stream has ended with an `invalidate` event.
     """
     name = ns.encode()
-    array_bytes, parts = bson_codec.array_parts(batch)
+    array_bytes, pieces = array_pieces(batch)
     rest = b"".join(
         (
             b"\x08partialResultsReturned\x00\x01" if partial else b"",
@@ -75,9 +76,7 @@ def cursor_elements(
         )
     )
     size = _INT32.pack(len(batch_name) + array_bytes + len(rest) + 7)
-    parts[0] = b"".join((b"\x03cursor\x00", size, b"\x04", batch_name, b"\x00", parts[0]))
-    parts += rest, b"\x00"
-    return parts
+    return [b"\x03cursor\x00%b\x04%b\x00" % (size, batch_name), *pieces, rest, b"\x00"]
 
 
 def _token_element(token: str) -> bytes:
@@ -154,12 +153,13 @@ def success(
     return b"".join((head, elements, end))
 
 
-def message_of(request_id: int, elements: bytes | list[bytes], more: bytes) -> bytes:
+@pausable
+def message_of(request_id: int, elements: bytes | list[Piece], more: bytes) -> bytes:
     """Wrap encoded elements in an OP_MSG reply. They may take 16 MiB, and are copied once."""
     pieces = elements if isinstance(elements, list) else [elements]
     size = sum(map(len, pieces)) + len(more) + 5
     head = _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size)
-    return b"".join([head, *pieces, more, b"\x00"])
+    return joined([head, *pieces, more, b"\x00"])
 
 
 def close_body(elements: bytes, more: bytes = b"") -> bytes:

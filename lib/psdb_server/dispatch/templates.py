@@ -26,6 +26,7 @@ from bson.datetime_ms import DatetimeMS
 from psdb_base.documents.order import identical
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.encoding.document_arrays import array_of
 from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.mongodb_versions import LATEST
@@ -414,7 +415,7 @@ class RequestTemplate:
             return [self._statement] if self._statement else parse(self.raw).sequences[0][1]
         opening = b"\x04%b\0" % self.varying[0].encode()
         raws = bson_codec.documents_in(self.elements[len(opening) :])
-        if self.elements != opening + bson_codec.array_of(raws):
+        if self.elements != opening + array_of(raws):
             raise _other_fields()
         return raws
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.columnar.segments import Array, Ints
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.columns.packing import Packed, Path
@@ -56,6 +57,7 @@ class PagedRows:
         records = self._pinned.get_all(self._rids[rows].tolist())
         return np.fromiter(records, object, len(records))
 
+    @pausable
     def cold_raws(self, *, keeps: bool) -> tuple[list[bytes], list[int]] | None:
         span = self._pinned.rids  # a range is cheaper to look up in the directory
         rids = span if type(span) is range and len(span) == len(self._rids) else self._rids.tolist()

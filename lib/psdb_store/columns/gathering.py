@@ -195,6 +195,7 @@ class GatheringReader(ColumnReader):
     def _has_all_columns(self) -> bool:
         return self._range is not None and len(self._range.columns) >= len(self._row_bytes)
 
+    @pausable
     def column(self, chunk: Chunk, path: Path) -> Packed:
         if type(chunk) is _Selection and path in chunk.source:
             is_absent = chunk.rows < 0

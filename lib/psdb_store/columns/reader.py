@@ -13,7 +13,7 @@ from psdb_base.documents.repeated_names import has_repeated_names
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode_all, decode_all_plain, encode
 from psdb_base.numpy_import import np
-from psdb_base.scheduling.pausing import pausable
+from psdb_base.scheduling.pausing import pace, pausable
 from psdb_query.columnar.bson_projection import project
 from psdb_query.columnar.bson_reader import BsonValues
 from psdb_query.columnar.column import IN_HEAP, OBJECT, Column, Heap, Names, batch_of
@@ -115,6 +115,7 @@ class ColumnReader:
         """Return any records as a batch, whose columns are not cached."""
         return Column.over(OBJECT, RecordHeap(self, Chunk.of(records), len(records)))
 
+    @pausable
     def column(self, chunk: Chunk, path: Path) -> Packed:
         """Return a column of a chunk, using and updating the cache."""
         if self._cache is not None:
@@ -144,16 +145,20 @@ class ColumnReader:
             known = self._last_changes = chunk, stamps, rows, Chunk.of(list(chunk.records[stale]))
         return known[2:]
 
+    @pausable
     def _extract(self, chunk: Chunk, path: Path) -> Packed:
         """Read a column from the records. Their bytes are kept for the chunk's next column."""
         if self._opened is None or self._opened[0] is not chunk:
             self._opened = chunk, self._open(chunk)
+        source = self._opened[1]
+        pace(len(chunk))
         try:
-            return Packed.extract(self._opened[1], path)
+            return Packed.extract(source, path)
         except UnsupportedError:
             self._opened = chunk, (source := batch_of(self.documents(chunk.records[:], None)))
             return Packed.extract(source, path)
 
+    @pausable
     def _open(self, chunk: Chunk) -> BsonValues | Column:
         if type(chunk.records) is PagedRows and len(chunk):
             # A single scan should not pay for caching records. A second one suggests more.
@@ -242,6 +247,7 @@ class RecordHeap(Heap):
         self._offsets = offsets
         self._children: dict[str | Into, Column] = {}
 
+    @pausable
     def field(self, name: str) -> Column:
         return self._child(name, self._offsets)
 
@@ -251,17 +257,20 @@ class RecordHeap(Heap):
     def retained(self) -> list[Column]:
         return list(self._children.values())
 
+    @pausable
     def elements(self) -> tuple[Ints, Column]:
         lengths = self._child(Into.LENGTHS, ()).data
         return lengths, self._child(Into.ELEMENTS, (*self._offsets, offsets_of(lengths)))
 
+    @pausable
     def _child(self, step: str | Into, offsets: tuple[Ints, ...]) -> Column:
         if step not in self._children:
             path = (*self._path, step)
             packed = self._reader.column(self.chunk, path)
             heap = RecordHeap(self._reader, self.chunk, packed.size, path, offsets)
-            self._children[step] = packed.unpack(heap)
-            heap.holds_only_arrays = OBJECT not in self._children[step].kinds
+            child = packed.unpack(heap)
+            heap.holds_only_arrays = OBJECT not in child.kinds
+            self._children.setdefault(step, child)  # a branch of `$facet` may have been faster
         return self._children[step]
 
     def values(self, slots: Ints, names: Names = None) -> list[Any]:

@@ -37,16 +37,10 @@ from psdb_store.pages.tables import PagedRecords, TreeIds, id_entries
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import narrowed, peek_all
 
-_YIELDS_PER_BATCH: Final = 16
-"""The number of yields to the event loop per batch.
-
-A concurrent write needs several loop iterations, and generating keys (words, array elements, paths)
-costs more than scanning a document.
-"""
-_QUIET_BATCHES: Final = 3
-"""After this many batches without any write, an ordinary index is built in larger steps."""
-_QUIET_SLICES: Final = 3
-"""A batch of a paged collection then has this many slices, to spread the cost of NumPy calls."""
+_PAGED_SLICES: Final = 3
+"""A batch of a paged collection has this many slices, to spread the cost of NumPy calls."""
+_COSTLY_PIECES: Final = 16
+"""The pieces of a batch if whole documents are indexed, whose words or paths take long."""
 _LONG_RECORDS: Final = 16
 """If a paged batch has long documents, this many are read at once. All might exceed the cache."""
 _SCAN_SHARE: Final = 0.7
@@ -58,16 +52,9 @@ Progress: TypeAlias = Callable[[int, int], None] | None
 
 
 async def build(
-    c: Collection,
-    indexes: list[Index],
-    slice_documents: int,
-    log_end: Callable[[], int],
-    progress: Progress = None,
+    c: Collection, indexes: list[Index], slice_documents: int, progress: Progress = None
 ) -> None:
-    """Fill indexes from one scan of a collection, yielding regularly to concurrent writes.
-
-    `log_end` returns the index of the last log entry, which shows whether there are such writes.
-    """
+    """Fill indexes from one scan of a collection, yielding regularly to concurrent writes."""
 
     async def end_step() -> None:
         if progress is not None:
@@ -81,17 +68,14 @@ async def build(
         c.building[index.name] = index
     c.index_list_changed()
     runs, done = [_new_runs(c) for _ in indexes], 0
-    quiet, last_write = 0, log_end()
     has_excerpts = indexed_fields(indexes) is not None
-    step = max(1, slice_documents // _YIELDS_PER_BATCH)
-    after, size = None, slice_documents
+    step = max(1, slice_documents // _COSTLY_PIECES)
+    after, size = None, slice_documents * (_PAGED_SLICES if has_excerpts and c.pages else 1)
     try:
         while rids := next(c.rid_slices(after, size), None):
-            quiet, last_write = quiet + 1 if log_end() == last_write else 0, log_end()
-            is_quiet = quiet > _QUIET_BATCHES and has_excerpts
-            after, size = rids[-1], slice_documents * (_QUIET_SLICES if is_quiet and c.pages else 1)
+            after = rids[-1]
             steps = (rids[start : start + step] for start in range(0, len(rids), step))
-            for batch in _pieces(c, rids) if is_quiet else steps:
+            for batch in _pieces(c, rids) if has_excerpts else steps:
                 done += await hosted_for_all(_collect(runs, indexes, c, batch))
                 await end_step()
         for index, collected in zip(indexes, runs, strict=True):
@@ -180,6 +164,7 @@ def _documents(
         pace(size // BYTES_PER_STEP)
 
 
+@pausable
 def _short_documents(
     raws: list[bytes], fields: list[str] | None, *, is_plain: bool
 ) -> list[Document] | None:
@@ -187,6 +172,7 @@ def _short_documents(
     selected = None
     if fields and len(raws) >= _VECTORIZED_MIN and has_numpy():
         selected = columns.reader.with_fields(raws, fields, is_plain=is_plain)
+    pace(len(raws))
     raws = selected or narrowed(raws, fields, is_plain=is_plain)
     if max(map(len, raws), default=0) >= LONG_SCAN_BYTES:
         return None
@@ -204,6 +190,7 @@ async def _collect(
     count = 0
     for found, docs, is_long in _documents(c, rids, indexed_fields(indexes)):
         count += len(found)
+        pace(len(found))
         for index, collected in zip(indexes, runs, strict=True):
             _extend(collected, _entries_of_all(index, docs, found, is_long=is_long))
     return count

@@ -15,14 +15,14 @@ from sys import getrefcount
 from typing import Any, Final
 from weakref import WeakSet
 
-from psdb_base.scheduling.pausing import LONG_SCAN_BYTES
+from psdb_base.scheduling.pausing import CHUNK, LONG_SCAN_BYTES, pace, pausable
 from psdb_store.files.line_reader import IS_EXACT
 from psdb_store.indexes.btree import BTree
 from psdb_store.pages.excerpts import Excerpts
 from psdb_store.pages.timestamps import Timestamps
 from psdb_store.pages.tree import PagedTree
 from psdb_store.records.record import NOT_PLAIN, EvictedRecord, Record, evicted_records
-from psdb_store.records.record_cache import CachedFile
+from psdb_store.records.record_cache import UNCACHED_BYTES_MAX, CachedFile
 
 SWEEP_RECORDS: Final = 4096
 """After this many new evicted records, twice as many of the oldest are forgotten if possible."""
@@ -265,6 +265,7 @@ class PinnedRecords:
             return self._records.get_all(rids)
         return [self.superseded.get(rid) or self._records[rid] for rid in rids]
 
+    @pausable
     def cold_raws(
         self, rids: Sequence[int], *, keeps: bool
     ) -> tuple[list[bytes], list[int]] | None:
@@ -277,7 +278,15 @@ class PinnedRecords:
             return None
         if keeps and self._records.keep(rids):
             return None
-        return self._records.raws(rids, self.superseded)
+        raws, unusual, size = list[bytes](), list[int](), 0
+        for start in range(0, len(rids), CHUNK):
+            part = self._records.raws(rids[start : start + CHUNK], self.superseded)
+            if part is None or (size := size + sum(map(len, part[0]))) > UNCACHED_BYTES_MAX:
+                return None
+            raws += part[0]
+            unusual += [start + at for at in part[1]]
+            pace(CHUNK)
+        return raws, unusual
 
 
 class TreeIds(MutableMapping[bytes, int]):

@@ -31,6 +31,7 @@ CACHE_BYTES: Final = 32 * 1024 * 1024
 _DECODED_RATIO: Final = 7
 """A decoded document takes 5 to 10 times the memory of its BSON."""
 _REPORTED_BYTES: Final = 64 * 1024
+_SWEPT_RECORDS: Final = 1024
 _INHERITED_BYTES_MIN: Final = 1024
 """A smaller document is decoded again almost as fast as its changes are found."""
 _EXCERPTED_BYTES_MIN: Final = 8 * 1024
@@ -263,12 +264,13 @@ class DocumentCache:
                     self._records.append(record)
 
     def discard(self, record: Record) -> None:
-        """Drop the document of a purged version. The queue is rebuilt once it has many of those."""
-        record.doc = None
+        """Drop the document of a purged version. Its entry goes when a sweep reaches it."""
+        record.doc, records = None, self._records
         self._discarded += 1
-        if self._discarded * 4 > len(self._records):
-            self._records = deque([kept for kept in self._records if kept.doc is not None])
-            self._bytes, self._discarded = sum([len(kept.raw) for kept in self._records]), 0
+        if self._discarded * 4 > (count := min(len(records), _SWEPT_RECORDS)):
+            swept, self._discarded = [records.popleft() for _ in range(count)], 0
+            records += [kept for kept in swept if kept.doc is not None]
+            self._bytes -= sum([len(gone.raw) for gone in swept if gone.doc is None])
 
 
 DOCUMENT_CACHE: Final = DocumentCache()

@@ -41,7 +41,7 @@ RECORD_BYTES: Final = 250
 _ENTRY_BYTES: Final = 150
 """The same for a document in a cached block."""
 _BATCH_BYTES: Final = 4 * 1024 * 1024
-_UNCACHED_BYTES_MAX: Final = 8 * 1024 * 1024
+UNCACHED_BYTES_MAX: Final = 8 * 1024 * 1024
 _OPEN_FILES: Final = 32
 _STALE_BYTES_MIN: Final = 256 * 1024
 _SKIPS_MAX: Final = 64
@@ -395,14 +395,14 @@ class CachedFile:
     def raws(self, entries: list[int]) -> list[bytes] | None:
         """Return the BSON for directory entries without caching it, or None if it is too large."""
         raws = self.bounded_raws(entries)
-        return raws if sum(map(len, raws)) <= _UNCACHED_BYTES_MAX else None
+        return raws if sum(map(len, raws)) <= UNCACHED_BYTES_MAX else None
 
     def bounded_raws(self, entries: list[int]) -> list[bytes]:
         """Like `raws`, with an empty string for each entry that is left unread at the limit."""
         raws, size = list[bytes](), 0
         for piece in self._read(by_offset := sorted(entries)):
             raws += piece
-            if (size := size + sum(map(len, piece))) > _UNCACHED_BYTES_MAX:
+            if (size := size + sum(map(len, piece))) > UNCACHED_BYTES_MAX:
                 raws += repeat(b"", len(entries) - len(raws))
                 break
         if by_offset == entries:

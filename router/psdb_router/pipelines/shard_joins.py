@@ -21,7 +21,8 @@ from msgspec import Struct
 
 from psdb_base.documents import paths
 from psdb_base.documents.values import Document
-from psdb_base.encoding.bson_codec import array_of, decode_all
+from psdb_base.encoding.bson_codec import decode_all
+from psdb_base.encoding.document_arrays import array_of
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.accumulators.keys import key_of

@@ -10,6 +10,7 @@ from bson.int64 import Int64
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.encoding.document_arrays import array_pieces, joined
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.limits import YIELD_BYTES
 from psdb_base.sharding.shard_versions import RoutingMetadata
@@ -61,9 +62,9 @@ class _Read(CollectionCommand):
         if len(raws) == 1:
             return self.reply_with(raws[0])
         self.op.returned = len(raws)
-        size, parts = bson_codec.array_parts(raws)
+        size, pieces = array_pieces(raws)
         head = _CURSOR.pack(b"\x03cursor", size + len(self._end) + 16, b"\x04firstBatch")
-        return b"".join([head, *parts, self._end])
+        return joined([head, *pieces, self._end])
 
     def reply_with(self, raw: bytes) -> bytes:
         self.op.returned, end = 1, self._end

@@ -8,6 +8,7 @@ from bson import Int64, MaxKey, MinKey
 from parity.reads import scripts
 from parity.simulated import simulated
 from psdb_base.encoding import bson_codec
+from psdb_base.encoding.document_arrays import array_of
 from psdb_query.stages import sources
 from psdb_shardsvr.migration.range_deletion import Readers
 from psdb_shardsvr.pipelines.ports import Foreign
@@ -297,7 +298,7 @@ def test_a_router_decodes_a_block_only_for_a_shard_that_declines_it(cluster, mon
 
 @pytest.mark.workload
 def test_a_client_cannot_give_encoded_documents(cluster):
-    inner = [{"$documents": bson_codec.array_of([bson_codec.encode({})])}]
+    inner = [{"$documents": array_of([bson_codec.encode({})])}]
     for name, stages in ((1, inner), ("c", [{"$unionWith": {"pipeline": inner}}, {"$count": "n"}])):
         reply = cluster.send("db", {"aggregate": name, "pipeline": stages, "cursor": {}})
         assert reply["code"] == 5858203

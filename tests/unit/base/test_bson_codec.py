@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 
 from psdb_base.documents.values import MISSING, UNDEFINED, DBPointer, RawRegex, Symbol
 from psdb_base.encoding import bson_codec, exact_codec, extjson
+from psdb_base.encoding.document_arrays import array_of
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
 from support.strategies import bson_documents, plain_documents
@@ -420,7 +421,7 @@ def test_batch_decoding_matches_single_decoding(documents: list[dict[str, Any]])
 def test_an_array_of_documents_is_built_and_split(count, padding):
     documents = [{"%b" + " " * padding: n} for n in range(count)]
     raws = list(map(bson_codec.encode, documents))
-    array = bson_codec.array_of(raws)
+    array = array_of(raws)
     assert array == bson_codec.encode({"": documents})[6:-1]
     assert bson_codec.documents_in(array) == raws
     for damaged in (array[:-2], bson_codec.encode({"0": 1}), b""):

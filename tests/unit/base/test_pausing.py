@@ -24,6 +24,7 @@ from psdb_base.scheduling.pausing import (
     pausable,
     uninterrupted,
 )
+from psdb_base.scheduling.scheduler import Scheduler
 
 
 @pausable
@@ -45,39 +46,38 @@ def unmarked() -> int:
     return add_up(3)
 
 
-def iterations_of(work: Coroutine[Any, Any, Any]) -> int:
-    """Return how often the event loop ran while the work was unfinished."""
+def pauses_of(work: Coroutine[Any, Any, Any]) -> int:
+    """Return how many turns of the scheduler the work needed."""
 
     async def main() -> int:
-        task, iterations = asyncio.create_task(work), -1
-        while not task.done():
-            iterations += 1
-            await asyncio.sleep(0)
-        await task
-        return iterations
+        turns: list[None] = []
+        Scheduler.current().after_turn = partial(turns.append, None)
+        await work
+        await asyncio.sleep(0)
+        return len(turns)
 
     return asyncio.run(main())
 
 
 def test_a_loop_pauses_after_a_count_of_steps() -> None:
-    assert iterations_of(hosted(tolerant(three_pauses))) == 3 + 1  # the first pause is longer
+    assert pauses_of(hosted(tolerant(three_pauses))) == 3
     assert asyncio.run(hosted(tolerant(three_pauses))) == three_pauses()
 
 
 def test_nothing_pauses_outside_a_hosted_coroutine() -> None:
-    assert iterations_of(tolerant(three_pauses)) == 0
+    assert pauses_of(tolerant(three_pauses)) == 0
 
 
 def test_one_unmarked_function_prevents_the_pause() -> None:
     async def intolerant() -> int:
         return three_pauses()
 
-    assert iterations_of(hosted(tolerant(unmarked))) == 0
-    assert iterations_of(hosted(intolerant())) == 0
+    assert pauses_of(hosted(tolerant(unmarked))) == 0
+    assert pauses_of(hosted(intolerant())) == 0
 
 
 def test_an_uninterrupted_call_does_not_pause() -> None:
-    assert iterations_of(hosted(tolerant(partial(uninterrupted, three_pauses)))) == 0
+    assert pauses_of(hosted(tolerant(partial(uninterrupted, three_pauses)))) == 0
 
 
 def test_an_awaiting_coroutine_needs_no_mark() -> None:
@@ -85,7 +85,7 @@ def test_an_awaiting_coroutine_needs_no_mark() -> None:
         await tolerant(three_pauses)
         await hosted(tolerant(three_pauses))
 
-    assert iterations_of(hosted(outer())) == 6 + 1
+    assert pauses_of(hosted(outer())) == 6
 
 
 def test_a_function_that_drives_a_coroutine_prevents_the_pause() -> None:
@@ -93,7 +93,7 @@ def test_a_function_that_drives_a_coroutine_prevents_the_pause() -> None:
         with pytest.raises(StopIteration):
             hosted(tolerant(three_pauses)).send(None)
 
-    assert iterations_of(hosted(tolerant(drive))) == 0
+    assert pauses_of(hosted(tolerant(drive))) == 0
 
 
 def test_earlier_requests_do_not_move_a_pause() -> None:
@@ -101,7 +101,7 @@ def test_earlier_requests_do_not_move_a_pause() -> None:
     async def almost() -> None:
         pace(PAUSE_STEPS - 1)
 
-    assert [iterations_of(hosted(almost())) for _ in range(2)] == [0, 0]
+    assert [pauses_of(hosted(almost())) for _ in range(2)] == [0, 0]
 
 
 def test_a_large_document_is_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -110,7 +110,7 @@ def test_a_large_document_is_remembered(monkeypatch: pytest.MonkeyPatch) -> None
         pace_bytes(PAUSE_STEPS * BYTES_PER_STEP)
 
     monkeypatch.setattr(LargeDocuments, "seen", False)
-    assert iterations_of(hosted(decode())) == 1 + 1
+    assert pauses_of(hosted(decode())) == 1
     assert LargeDocuments.seen
 
 

@@ -68,25 +68,6 @@ def test_huge_containers_are_dismantled_one_at_a_time(monkeypatch: pytest.Monkey
     assert list(map(len, objects)) == [990] + [2] * 10
 
 
-@on_loop
-async def test_the_first_pause_lasts_two_iterations() -> None:
-    @pausable
-    async def request() -> list[int]:
-        seen = []
-        for _ in range(3):
-            seen.append(len(iterations))
-            pausing.pace(pausing.PAUSE_STEPS)
-        return seen
-
-    def count() -> None:
-        iterations.append(asyncio.get_running_loop().call_soon(count))
-
-    iterations: list[asyncio.Handle] = []
-    count()
-    assert await hosted(request()) == [1, 3, 4]
-    iterations[-1].cancel()
-
-
 def test_a_small_request_retains_nothing() -> None:
     leaf = weakref.ref(retain(Leaf()))
     assert leaf() is None

@@ -167,9 +167,9 @@ def test_a_time_limit_ends_it_at_the_next_pause(name: str) -> None:
             assert not reply.done()
             await asyncio.sleep(0)
         asyncio.get_running_loop().now += 2  # type: ignore[attr-defined]
-        for _ in range(3):
-            await asyncio.sleep(0)
-        assert reply.result()["code"] == 50
+        pauses = pausing.Pause.count
+        assert (await reply)["code"] == 50
+        assert pausing.Pause.count == pauses
 
     on_deployment(scenario)
 

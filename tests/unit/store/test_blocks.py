@@ -168,7 +168,7 @@ def test_a_cold_scan_reads_a_run_of_large_documents_once(seed, monkeypatch):
         assert engine.record_cache.reads - reads == len(raws)
         check_consistent(engine)
 
-    monkeypatch.setattr("psdb_store.records.record_cache._UNCACHED_BYTES_MAX", 50_000)
+    monkeypatch.setattr("psdb_store.records.record_cache.UNCACHED_BYTES_MAX", 50_000)
     run(scenario, SimDisk())
 
 
@@ -189,7 +189,7 @@ def test_an_index_build_holds_few_of_a_run_of_large_documents(seed, monkeypatch)
         check_consistent(engine)
 
     held = []
-    monkeypatch.setattr("psdb_store.records.record_cache._UNCACHED_BYTES_MAX", 50_000)
+    monkeypatch.setattr("psdb_store.records.record_cache.UNCACHED_BYTES_MAX", 50_000)
     run(scenario, SimDisk())
 
 

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import LARGE_BYTES, LargeDocuments, paced, pausable
+from psdb_base.scheduling.pausing import LARGE_BYTES, LargeDocuments, pace, paced, pausable
 from psdb_query.bounds.ranges import PREFIX_END, KeyRanges, Range, is_point
 from psdb_query.filters import Filter
 from psdb_shardsvr.planning.query import Query
@@ -38,6 +38,7 @@ _CHUNK_MIN: Final = 8
 """The entries that an index scan reads at least, unless it has just met nothing but a gap."""
 _SHORT_GAP_KEYS: Final = 3
 """Reading through a gap of fewer keys costs less than a seek."""
+_SCATTERED_RECORDS: Final = 32
 _RESIDUAL_DOCUMENTS_MIN: Final = 200
 _COUNTED_RANGES_MAX: Final = 64
 
@@ -675,9 +676,20 @@ class Fetch(Stage):
             if records and (selector := self._selector()) is not None:
                 records = selector.select_fetched(records, self._child)
         if self.warms:
-            state.warm(records)
+            self._warm(records)
         self.advanced += len(records)
         return records
+
+    @pausable
+    def _warm(self, records: list[Record]) -> None:
+        """Read evicted records back. If they are scattered, each may cost a block of its own."""
+        count = len(records)
+        if count <= _SCATTERED_RECORDS or abs(records[-1].rid - records[0].rid) < 4 * count:
+            self._state.warm(records)
+            return
+        for start in range(0, count, _SCATTERED_RECORDS):
+            self._state.warm(records[start : start + _SCATTERED_RECORDS])
+            pace(8 * _SCATTERED_RECORDS)
 
     @pausable
     def _selector(self) -> Selector | None:
