@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import argparse
 import datetime
-import json
 import multiprocessing
 import random
 import selectors
@@ -39,8 +38,6 @@ from bson.raw_bson import RawBSONDocument
 from pymongo import MongoClient
 from pymongo.collection import Collection
 from pymongo.errors import OperationFailure
-
-from psdb_base.version import PSDB_VERSION
 
 RATE, SECONDS = 100, 12
 CHECKPOINT_SECONDS = 70
@@ -281,17 +278,8 @@ def start(stack: ExitStack, directory: Path, options: argparse.Namespace) -> Ite
         yield Side("MongoDB", stack.enter_context(other), mongod.parent)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("topology", nargs="?", choices=("default", "sharded"), default="default")
-    parser.add_argument("--mongod", type=Path, help="a release build of MongoDB 7.0")
-    parser.add_argument("--against", type=Path, help="compare with this checkout instead")
-    parser.add_argument("--documents", type=int, default=500_000)
-    parser.add_argument("--only", help=f"some of {','.join(CLIENTS)}")
-    parser.add_argument("--stretches", type=int, default=0, metavar="N")
-    parser.add_argument("--flood", action="store_true")
-    parser.add_argument("--publish", action="store_true")
-    options = parser.parse_args()
+def compare(options: argparse.Namespace) -> dict[str, list[list[float]]]:
+    """Return, for each kind of heavy work and each side, the result of `measure`."""
     is_sharded, total = options.topology == "sharded", options.documents
     names = [name for name in CLIENTS if is_sharded or name not in SHARDED_ONLY]
     send, results = flood if options.flood else application, {}
@@ -315,13 +303,20 @@ def main() -> None:
     for at, kind in enumerate(("Reads", "Writes") if len(sides) > 1 else ()):
         ratios = [(ours[at] + 5) / (theirs[at] + 5) for ours, theirs in results.values()]
         print(f"{kind}: mean {statistics.geometric_mean(ratios):.2f}, worst {max(ratios):.1f}")
-    if options.publish:
-        rows = {name: [round(one, 1) for one in (*a, *b)] for name, (a, b) in results.items()}
-        text = json.dumps(rows | {"psdbVersion": PSDB_VERSION}, indent=1)
-        (deployments.ROOT / f"bench/results/latency-{options.topology}.json").write_text(
-            text + "\n"
-        )
+    return results
+
+
+def parse_options(arguments: list[str] | None = None) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("topology", nargs="?", choices=("default", "sharded"), default="default")
+    parser.add_argument("--mongod", type=Path, help="a release build of MongoDB 7.0")
+    parser.add_argument("--against", type=Path, help="compare with this checkout instead")
+    parser.add_argument("--documents", type=int, default=500_000)
+    parser.add_argument("--only", help=f"some of {','.join(CLIENTS)}")
+    parser.add_argument("--stretches", type=int, default=0, metavar="N")
+    parser.add_argument("--flood", action="store_true")
+    return parser.parse_args(arguments)
 
 
 if __name__ == "__main__":
-    main()
+    compare(parse_options())

@@ -1,6 +1,7 @@
 """Measures how long each command, operator and stage delays another client. Needs Linux.
 
     python bench/stalls.py [--mongod PATH] [--only REGEX] [--share 0.25] [--json FILE]
+    python bench/stalls.py --ordinary [--only REGEX] [--share 0.25]
 
 Each case runs at its usual size, at ten times that, and at its stated limit if it has one, while a
 second connection pings. All times are the server's CPU time, so the machine need not be quiet.
@@ -20,6 +21,9 @@ between runs, and the cases that sort or hash a million values come close to the
 
 Requests past a limit then run under a 1 GB memory cap. The rows of the server's tables that have no
 case are listed last. The exit code is 1 if a PSDB result misses its target.
+
+`--ordinary` runs only the cases that grow with the number of small documents, on 50,000 of them. It
+lists the longest stretch without a pause of each, and its stack. The target is 25 ms.
 """
 
 from __future__ import annotations
@@ -43,6 +47,7 @@ import orjson
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT), str(ROOT / "tests"), str(ROOT / "bench")]
 
+import stretches  # noqa: E402
 from stall_cases import clusters, commands, coverage, expressions, queries, specifications  # noqa: E402
 from stall_cases.model import ROWS, SCANNED, Case, Deployment, Document, aggregate  # noqa: E402
 from stall_cases.probe import MEMBER, Cost, Probe, command_line  # noqa: E402
@@ -51,6 +56,7 @@ STALL_SECONDS_MAX = 0.25
 GROWTH_MAX = 15
 REJECTION_SECONDS_MAX = 1.0
 MEMORY_CAP_BYTES = 10**9
+ORDINARY_DOCUMENTS = 50_000
 SECONDS_FLOOR, MEGABYTES_FLOOR = 0.02, 16
 """Smaller measurements are mostly noise, and count as this much in a growth factor."""
 _LOADS_NUMPY = Case("stage", "$group", SCANNED, lambda _: aggregate({"$group": {"_id": "$g"}}))
@@ -129,7 +135,7 @@ def summarize(case: Case, costs: dict[int, Cost], *, judge: bool) -> Document:
         if worst.stall > STALL_SECONDS_MAX:
             row["library"] = round(library_seconds(case, size), 3)
             if worst.stall > STALL_SECONDS_MAX + row["library"]:
-                misses.append(f"stall {worst.cause}".strip())
+                misses.append(f"stall {worst.stretch.cause}".strip())
         misses += [name for name in ("cpu growth", "memory growth") if row[name] > GROWTH_MAX]
         row["misses"] = misses
     return row
@@ -206,6 +212,25 @@ def repeat(case: Case, first: dict[int, Cost], options: argparse.Namespace) -> D
     return summarize(case, costs, judge=True) | {"repeated": True}
 
 
+def report_stretches(cases: list[Case], options: argparse.Namespace) -> int:
+    """Print the longest stretch of each case on ordinary documents, and count the misses."""
+    misses = 0
+    for deployment in get_args(Deployment):
+        chosen = [c for c in cases if c.on == deployment and c.scales_data and not c.data.limit]
+        if not chosen:
+            continue
+        with server(command_line(deployment), options) as probe:
+            for case in (_LOADS_NUMPY, *chosen):  # the first use imports modules
+                probe.run(case, case.usual)
+            for case in chosen:
+                size = min(round(ORDINARY_DOCUMENTS * options.share), case.limit or sys.maxsize)
+                cost = probe.run(case, size)
+                misses += (is_miss := cost.stretch.millis > stretches.MILLIS_MAX)
+                print(f"{'MISS ' * is_miss}{case.label}: {cost.stretch} {cost.error}", flush=True)
+    print(f"{misses} cases have a stretch above {stretches.MILLIS_MAX} ms.")
+    return misses
+
+
 def is_comparable(case: Case) -> bool:
     """Return whether a case can run on a single `mongod`."""
     return case.on in ("member", "standalone") and not case.data.search_indexes
@@ -218,8 +243,11 @@ def main() -> int:
     parser.add_argument("--share", type=float, default=1, help="scale the largest size")
     parser.add_argument("--cpu-max", type=float, default=240, help="abandon a case after this time")
     parser.add_argument("--json", type=Path, help="also write the results to this file")
+    parser.add_argument("--ordinary", action="store_true", help="list the longest stretches")
     options = parser.parse_args()
     cases = [case for case in all_cases() if re.search(options.only, case.label)]
+    if options.ordinary:
+        return int(report_stretches(cases, options) > 0)
     ours = run(MEMBER, cases, options)
     with server(command_line("member"), options) as probe:
         ours |= past_limits(probe, options.only)

@@ -15,7 +15,9 @@ from pathlib import Path
 from typing import Any, NamedTuple, Self
 
 import bson
+import stretches
 from bson.raw_bson import RawBSONDocument
+from stretches import Stretch
 
 from stall_cases.model import Case, Data, Deployment, Document
 from support.sources import ROOT
@@ -31,17 +33,17 @@ _SMALL = 10
 
 
 class Cost(NamedTuple):
-    """The result of one run. `cause` is the innermost functions of PSDB's longest logged stall."""
+    """The result of one run. `stretch` is the longest one in PSDB's stall log."""
 
     stall: float
     seconds: float
     megabytes: float
     error: str
     is_crash: bool
-    cause: str
+    stretch: Stretch
 
     def __str__(self) -> str:
-        return f"stall {self.stall:.2f} s, CPU {self.seconds:.2f} s {self.error} {self.cause}"
+        return f"stall {self.stall:.2f} s, CPU {self.seconds:.2f} s {self.error} {self.stretch}"
 
 
 def _message(command: Document) -> bytes:
@@ -146,6 +148,8 @@ class Probe:
             port = 0 if is_cluster else free.getsockname()[1]  # the next ports may be in use
         flags = ["--port", str(port), "--dbpath", str(dbpath)]
         flags += ["--setParameter", "transactionLifetimeLimitSeconds=3600"]  # for a busy machine
+        flags += stretches.FLAGS if self._program[0] == sys.executable else ()
+        self._stall_log = stretches.StallLog(self._directory)
         with self._log.open("wb") as log:
             self._process = subprocess.Popen(
                 [*self._program, *flags], stdout=log, stderr=log, cwd=ROOT
@@ -199,9 +203,6 @@ class Probe:
     def _megabytes(self, field: str) -> float:
         return sum(server.megabytes(field) for server in self._servers)
 
-    def _log_sizes(self) -> dict[Path, int]:
-        return {path: path.stat().st_size for path in (self._log, *self._dbpath.glob("*.log"))}
-
     def _load(self, data: Data, size: int) -> None:
         if self._loaded == (data.name, size):
             return
@@ -229,7 +230,8 @@ class Probe:
         sent = case.commands(size)
         for server in self._servers:
             server.reset_peak()
-        resident, logged = self._megabytes("VmRSS"), self._log_sizes()
+        resident = self._megabytes("VmRSS")
+        self._stall_log.stretches()  # those of the load
         self._began = self._last = self._cpu_seconds()
         self._stall, error, is_crash, is_lost = 0.0, "", False, False
         try:
@@ -240,8 +242,8 @@ class Probe:
         megabytes = max(0, self._megabytes("VmHWM") - resident)
         if case.is_refused and not is_crash:
             error = "" if error else "the command succeeded"
-        cause = self._cause(logged) if self._stall > 0.25 else ""
-        cost = Cost(self._stall, self._last - self._began, megabytes, error, is_crash, cause)
+        stretch = self._stall_log.longest()
+        cost = Cost(self._stall, self._last - self._began, megabytes, error, is_crash, stretch)
         if is_lost:
             self.__exit__()
             self.__enter__()
@@ -290,15 +292,3 @@ class Probe:
                 raise TimeoutError("abandoned")
             until_reply = until_reply and self._client not in ready
             is_due = until_reply and not ready
-
-    def _cause(self, offsets: dict[Path, int]) -> str:
-        time.sleep(0.1)  # a thread writes the log
-        stalls = []
-        for path, offset in offsets.items():
-            with path.open("rb") as log:
-                log.seek(offset)
-                stalls += [json.loads(row)["attr"] for row in log if b"Event loop stalled" in row]
-        worst = max(stalls, key=lambda stall: stall["cpuMillis"], default={"stack": []})
-        return " < ".join(
-            ".".join(name.replace(".<locals>", "").split(".")[-2:]) for name in worst["stack"]
-        )

@@ -33,7 +33,7 @@ _IDLE_ITERATIONS: Final = 3
 _SHARE: Final = 0.5
 """The seconds that long work is owed for each second of short work: a third of a busy loop."""
 _OWED_SECONDS_MAX: Final = 0.02
-"""The longest turn. It is reached only if one iteration of short work takes twice as long."""
+"""The longest turn. It is reached only if an iteration of short work takes as long."""
 _OVERTAKES_MAX: Final = 3
 """The consecutive turns that awaited work takes from the head of the queue."""
 
@@ -128,8 +128,8 @@ class Scheduler:
             self._soon(self._resume)
         return turn
 
-    def _soon(self, callback: Callable[..., None], *arguments: object) -> None:
-        asyncio.get_running_loop().call_soon(callback, *arguments, context=self._context)
+    def _soon(self, callback: Callable[[], None]) -> None:
+        asyncio.get_running_loop().call_soon(callback, context=self._context)
 
     def _resume(self) -> None:
         """Begin to measure short work."""
@@ -138,7 +138,8 @@ class Scheduler:
             self._looked_at, self._idle_iterations = self._clock(), 0
             self._soon(self._look)
 
-    def _look(self) -> None:
+    def _measure(self) -> None:
+        """Account for the short work since the previous iteration."""
         now = self._clock()
         seconds, self._looked_at = now - self._looked_at, now
         if seconds < IDLE_SECONDS:
@@ -146,16 +147,22 @@ class Scheduler:
         else:
             self._idle_iterations = 0
             self._owed_seconds += seconds * _SHARE
+
+    def _look(self) -> None:
+        self._measure()
         if self._idle_iterations < _IDLE_ITERATIONS and self._owed_seconds < SLICE_SECONDS:
             self._soon(self._look)
-            return
-        if (turn := self._take()) is not None:
-            # The loop runs these two and `_end_turn` in a row.
-            seconds = min(max(SLICE_SECONDS, self._owed_seconds), _OWED_SECONDS_MAX)
-            self._soon(running.begin, seconds)
+        elif (turn := self._take()) is None:
+            self._resume()
+        else:  # the next iteration runs these three in a row
+            self._soon(self._begin_turn)
             turn.set_result(None)
+            self._soon(self._end_turn)
+
+    def _begin_turn(self) -> None:
+        self._measure()
+        running.begin(min(max(SLICE_SECONDS, self._owed_seconds), _OWED_SECONDS_MAX))
         self._owed_seconds = 0.0
-        self._soon(self._end_turn)
 
     def _end_turn(self) -> None:
         running.end = 0.0

@@ -211,6 +211,7 @@ class ColumnReader:
         return documents
 
 
+@pausable
 def with_fields(raws: list[bytes], names: Iterable[str], *, is_plain: bool) -> list[bytes] | None:
     """Return documents with only some top-level fields, or None if that is unsupported."""
     return attempt(project, raws, dict.fromkeys(names), is_plain=is_plain)

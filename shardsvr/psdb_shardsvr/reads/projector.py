@@ -121,6 +121,7 @@ class Projector:
         undecoded = sum([len(record.raw) for record in records if record.doc is None])
         return size <= limit and (bool(self._selected_bytes) or undecoded * _COPY_SPEEDUP <= limit)
 
+    @pausable
     def _vectorized(
         self, state: State, records: list[Record], *, is_copyable: bool
     ) -> list[bytes] | None:
@@ -133,6 +134,7 @@ class Projector:
         raws, including = [record.raw for record in records], projection.kind == "inclusion"
         return attempt(columnar.bson_projection.project, raws, kept, including=including)
 
+    @pausable
     def _computed(self, state: State, records: list[Record]) -> list[bytes] | None:
         batch = columns.reader.ColumnReader(state).batch_of(records)
         return columnar.pipeline.projected(self.projection, batch, self._env)

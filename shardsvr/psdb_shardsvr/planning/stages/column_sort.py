@@ -131,6 +131,7 @@ class ColumnSort(Sort):
         return super().counters() | extra
 
 
+@pausable
 def _scanned(scan: ColumnScan) -> Iterator[Column]:
     while not scan.done:
         yield scan.pull_batch()

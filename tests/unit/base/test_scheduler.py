@@ -1,0 +1,149 @@
+"""The scheduler's policy, with slices that a clock ends. The test's own work advances the clock."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from contextlib import nullcontext
+
+import pytest
+
+from psdb_base.scheduling import scheduler
+from psdb_base.scheduling.pausing import (
+    PAUSE_STEPS,
+    hosted,
+    in_background,
+    pace,
+    pausable,
+    yield_point,
+)
+from psdb_base.scheduling.scheduler import SLICE_SECONDS, awaited
+
+UNIT = SLICE_SECONDS / 8
+
+
+class Machine:
+    """Runs endless long work of several kinds, and records who has used the time."""
+
+    def __init__(self):
+        self.now, self.used, self.tasks = 1.0, Counter(), []
+        scheduler.use_clock(lambda: self.now)
+
+    def spend(self, name, seconds=UNIT):
+        self.now += seconds
+        self.used[name] += seconds
+        return True
+
+    @pausable
+    async def paced(self, name, steps=256):
+        while self.spend(name):
+            pace(steps)
+
+    async def yielding(self, name):
+        while self.spend(name):
+            await yield_point()
+
+    def start(self, work):
+        self.tasks.append(asyncio.ensure_future(work))
+
+    async def run_for(self, seconds, each_iteration=int):
+        end = self.now + seconds
+        self.used.clear()
+        while self.now < end:
+            each_iteration()
+            await asyncio.sleep(0)
+
+
+@pytest.fixture
+def run(monkeypatch):
+    monkeypatch.setattr(scheduler.running, "clock", scheduler.running.clock)
+    monkeypatch.setattr(scheduler.running, "end", 0.0)
+
+    async def main(script):
+        await script(Machine())
+
+    return lambda script: asyncio.run(main(script))
+
+
+def test_long_work_of_every_kind_gets_equal_time_however_it_counts(run):
+    async def script(machine):
+        machine.start(hosted(machine.paced("too few")))
+        machine.start(hosted(machine.paced("too many", PAUSE_STEPS)))
+        machine.start(machine.yielding("task"))
+        in_background(lambda: machine.spend("callback"))
+        await machine.run_for(0.02)
+        await machine.run_for(1)
+        assert list(machine.used.values()) == pytest.approx([0.25] * 4, rel=0.05)
+
+    run(script)
+
+
+@pytest.mark.parametrize("count", [1, 20])
+def test_the_steps_of_a_short_request_do_not_each_wait_for_a_slice(run, count):
+    async def script(machine):
+        for _ in range(count):
+            machine.start(hosted(machine.paced("long")))
+        await machine.run_for(0.1)
+        machine.used.clear()
+        for _ in range(15):
+            machine.spend("short", 0.000_05)
+            await asyncio.sleep(0)
+        assert machine.used["long"] <= SLICE_SECONDS + UNIT
+
+    run(script)
+
+
+@pytest.mark.parametrize("iteration_seconds", [0.000_05, 0.001, 0.03])
+def test_long_work_keeps_its_share_under_a_flood(run, iteration_seconds):
+    async def script(machine):
+        machine.start(hosted(machine.paced("long")))
+        await machine.run_for(2, lambda: machine.spend("short", iteration_seconds))
+        assert 0.22 < machine.used["long"] / machine.used.total() < 0.4
+
+    run(script)
+
+
+def test_awaited_work_overtakes_the_rest_without_starving_it(run):
+    async def script(machine):
+        waiters = []
+
+        async def work(name):
+            with awaited(lambda: waiters) if name == "holder" else nullcontext():
+                await hosted(machine.paced(name))
+
+        for name in (*"abcd", "holder"):
+            machine.start(work(name))
+        await machine.run_for(1)
+        assert machine.used["holder"] == pytest.approx(0.2, rel=0.05)
+        waiters.append("a writer")
+        await machine.run_for(1)
+        assert machine.used.pop("holder") == pytest.approx(0.75, rel=0.05)
+        assert list(machine.used.values()) == pytest.approx([0.0625] * 4, rel=0.1)
+
+    run(script)
+
+
+def test_a_task_loses_its_precedence_with_the_block_that_started_it(run):
+    async def script(machine):
+        machine.start(machine.yielding("other"))
+        with awaited():
+            machine.start(machine.yielding("child"))
+        await machine.run_for(1)
+        assert machine.used["child"] == pytest.approx(0.5, rel=0.05)
+
+    run(script)
+
+
+def test_canceled_work_leaves_the_queue(run):
+    async def script(machine):
+        for name in "abc":
+            machine.start(hosted(machine.paced(name)))
+        await machine.run_for(0.1)
+        for task in machine.tasks[:2]:
+            task.cancel()
+        await machine.run_for(0.1)
+        await machine.run_for(0.1)
+        assert [task.cancelled() for task in machine.tasks] == [True, True, False]
+        assert list(machine.used) == ["c"]
+
+    run(script)
