@@ -17,6 +17,7 @@ from psdb_base import libraries
 from psdb_base.codes import Code
 from psdb_base.errors import MongoError
 from psdb_base.limits import MESSAGE_BYTES_MAX, WRITE_BATCH_COUNT_MAX
+from psdb_base.scheduling.pausing import LARGE_BYTES, paced, pausable
 
 OP_REPLY: Final = 1
 OP_QUERY: Final = 2004
@@ -237,6 +238,7 @@ class FrameReader:
             self._chunks.append(data[position:])
 
 
+@pausable
 def parse(raw: bytes) -> Message:
     """Split a whole OP_MSG, OP_QUERY or OP_REPLY message into its sections.
 
@@ -290,6 +292,7 @@ def _document_end(raw: bytes, start: int, end: int) -> int:
     return start + size
 
 
+@pausable
 def _sections(raw: bytes, end: int) -> tuple[int, list[tuple[str, list[bytes]]]]:
     """Walk an OP_MSG's sections; return the body's offset and the sequences."""
     body_start = 0
@@ -315,6 +318,7 @@ def _sections(raw: bytes, end: int) -> tuple[int, list[tuple[str, list[bytes]]]]
     return body_start, sequences
 
 
+@pausable
 def _sequence(raw: bytes, start: int, end: int) -> tuple[str, list[bytes], int]:
     """Parse the kind 1 section at `start`; return its identifier, documents and end offset."""
     if end - start < 5:
@@ -332,7 +336,8 @@ def _sequence(raw: bytes, start: int, end: int) -> tuple[str, list[bytes], int]:
         return name, [raw[position:stop]], stop
     documents: list[bytes] = []
     append, last = documents.append, stop - _DOCUMENT_BYTES_MIN
-    for _ in range(SEQUENCE_COUNT_MAX):
+    counts = range(SEQUENCE_COUNT_MAX)
+    for _ in counts if size < LARGE_BYTES else paced(counts):
         if position > last or (size := _int32_at(raw, position)[0]) < _DOCUMENT_BYTES_MIN:
             break
         append(raw[position : (position := position + size)])

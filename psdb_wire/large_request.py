@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from psdb_base.scheduling.pausing import hosted, pausable
 from psdb_wire import compression
 from psdb_wire.admission import SMALL_BYTES_MAX, AdmissionControl, Summary
 from psdb_wire.budget import Flow, Ticket
@@ -94,7 +95,10 @@ class LargeRequest:
         if not ticket.granted.done():
             message = None  # only the spool may hold a request that waits
             await self._wait(ticket)
-        return message or await self._load(parse)
+        if message is not None:
+            return message
+        # Only this parsing may pause, since the ticket covers the memory that it holds meanwhile.
+        return await hosted(self._load(parse))
 
     def close(self) -> None:
         """Free the space in the spool."""
@@ -105,6 +109,7 @@ class LargeRequest:
     def _flow(self) -> Flow:
         return self._summary.flow(self._expanded_size)
 
+    @pausable
     async def _load(self, parse: Callable[[bytes], Message]) -> Message:
         await self._admission.pacer.turn(self._flow(), self._expanded_size)
         return parse(self.buffer.read())

@@ -21,6 +21,7 @@ from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import PROBE_ADDRESS
 from psdb_base.limits import CONNECTIONS_MAX, PRE_LOGIN_MESSAGE_BYTES_MAX
+from psdb_base.scheduling.pausing import pausable
 from psdb_wire import compression
 from psdb_wire.admission import REPLIES, SMALL_BYTES_MAX, AdmissionControl
 from psdb_wire.budget import Flow
@@ -417,6 +418,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         else:
             self._runner.run(self._stream(result))
 
+    @pausable
     def _parse(self, raw: bytes) -> Message:
         if raw[12] != _COMPRESSED_LOW_BYTE:
             return parse(raw)

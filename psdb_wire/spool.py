@@ -14,6 +14,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from psdb_base.encoding.document_arrays import paced_join
+from psdb_base.scheduling.pausing import pausable
 from psdb_world.ports import Disk, DiskFile
 
 _COALESCED_BYTES: Final = 4096
@@ -48,10 +50,11 @@ class Buffer:
         self.size += len(data)
         self._spool.charge(self, len(data))
 
+    @pausable
     def read(self) -> bytes:
         """Return all the bytes, and keep them. Raises OSError."""
         stored = [] if self._file is None else [self._file.read_at(0, self._file_end)]
-        return b"".join([*stored, *self._chunks])
+        return paced_join([*stored, *self._chunks])
 
     def take(self, size_max: int) -> bytes:
         """Remove and return the next bytes. Only `close` frees their space. Raises OSError."""

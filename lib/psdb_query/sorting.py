@@ -28,6 +28,7 @@ from psdb_base.documents.repeated_names import from_pairs, repeated_name
 from psdb_base.documents.values import MISSING, SCALAR_TYPES, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import INDEX_FIELDS_MAX
+from psdb_base.scheduling.paced_sort import RUN, paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.dependencies import META, METADATA_PREFIX, Dependencies
@@ -201,8 +202,8 @@ class Sorter:
 
     def sort(self, docs: Sequence[Document], env: Env = _NO_ENV) -> list[Document]:
         """Return the documents as a new, stably sorted list."""
-        if not self._is_natively_sortable(docs):
-            return list(map(docs.__getitem__, self.order(docs, env)))
+        if len(docs) > RUN or not self._is_natively_sortable(docs):
+            return list(map(docs.__getitem__, paced(self.order(docs, env))))
         result = list(docs)
         for part in reversed(self.parts):
             result.sort(key=itemgetter(part.path), reverse=not part.ascending)
@@ -228,11 +229,10 @@ class Sorter:
             return positions
         columns = self._plain_columns(docs)
         if columns is None:
-            keys = [self.key(doc, env) for doc in docs]
-            positions.sort(key=keys.__getitem__)
-            return positions
+            keys = [self.key(doc, env) for doc in paced(docs, 2)]
+            return paced_sorted(positions, keys.__getitem__)
         for part, column in zip(reversed(self.parts), reversed(columns), strict=True):
-            positions.sort(key=column.__getitem__, reverse=not part.ascending)
+            positions = paced_sorted(positions, column.__getitem__, reverse=not part.ascending)
         return positions
 
     def _plain_columns(self, docs: Sequence[Document]) -> list[list[Any]] | None:

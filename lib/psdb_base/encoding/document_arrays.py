@@ -12,8 +12,7 @@ from typing import Final, TypeAlias
 from psdb_base.scheduling.pausing import BYTES_PER_STEP, LARGE_BYTES, pace
 
 _HEADERS: Final = [b"\x03%d\0" % position for position in range(1024)]
-_COPY_SPEEDUP: Final = 16
-"""Copying bytes is this much faster than decoding them."""
+_COPIED_PER_STEP: Final = 16 * BYTES_PER_STEP
 
 
 class LongArray:
@@ -33,7 +32,7 @@ class LongArray:
             before, some = out.tell(), raws[first : first + step]
             headers = b"\x03%d\0 " * len(some) % tuple(range(first, first + len(some)))
             out.writelines(_interleaved(headers.split(), some))
-            pace((out.tell() - before) // (BYTES_PER_STEP * _COPY_SPEEDUP) + len(some) // 4)
+            pace((out.tell() - before) // _COPIED_PER_STEP + len(some) // 4)
         out.write(b"\0")
 
 
@@ -61,14 +60,18 @@ def joined(pieces: Sequence[Piece]) -> bytes:
     """Concatenate pieces."""
     try:
         return b"".join(pieces)  # type: ignore[arg-type]
-    except TypeError:
-        pass
+    except TypeError:  # there is a long array
+        return paced_join(pieces)
+
+
+def paced_join(pieces: Sequence[Piece | bytearray | memoryview]) -> bytes:
+    """Concatenate pieces, with a pause point after each."""
     out = BytesIO(bytes(sum(map(len, pieces))))  # it neither grows, nor is copied at the end
     for piece in pieces:
         if isinstance(piece, LongArray):
             piece.write_to(out)
         else:
-            out.write(piece)
+            pace(out.write(piece) // _COPIED_PER_STEP)
     return out.getvalue()
 
 

@@ -1,4 +1,4 @@
-"""Division of a batch of documents into pieces that fit in the processor's cache."""
+"""Division of a batch of documents into pieces."""
 
 from __future__ import annotations
 
@@ -20,3 +20,12 @@ def cache_sized(items: list[T], total_bytes: int) -> Iterator[list[T]]:
     """
     size = max(_PIECE_DOCUMENTS_MIN, _PIECE_BYTES * len(items) // max(total_bytes, 1))
     return (items[start : start + size] for start in range(0, len(items), size))
+
+
+def drained(items: list[T], size: int) -> Iterator[list[T]]:
+    """Move the items of a list into pieces, so that they are not all freed at once at its end."""
+    items.reverse()
+    while items:
+        piece = items[: -size - 1 : -1]
+        del items[-size:]
+        yield piece

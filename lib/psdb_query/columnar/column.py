@@ -359,7 +359,7 @@ class Column:
             return [None if tag == NULL else bson_values.MISSING] * len(data)
         found: list[Any] = (data.view(np.float64) if tag == DOUBLE else data).tolist()
         if tag == OTHER:
-            decoded = {code: _decode_rare(self.strings[code]) for code in set(found)}
+            decoded = {code: _decode_rare(self.strings[code]) for code in paced(set(found), 4)}
             return list(map(decoded.__getitem__, found))
         if tag in IN_DICTIONARY:
             found = list(map(self.strings.__getitem__, found))

@@ -10,12 +10,15 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.limits import EXPANDED_BYTES_MAX
+from psdb_base.scheduling.batching import drained
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 from psdb_query.dependencies import META
 from psdb_query.sizes import check_results
 from psdb_query.sorting import Sorter, TopK, compile_sort
 from psdb_query.stages.meta import MetaBatch, envs
-from psdb_query.stages.model import Run, Stage, StageContext, rechunk
+from psdb_query.stages.model import BATCH_DOCUMENTS, Run, Stage, StageContext, rechunk
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.spilling import Record, SortedRuns, memory_limit_error
 
@@ -145,9 +148,9 @@ class _SortBuffer:
                 return docs.take(self.sorter.order(docs, self.run.env))
             keys = [
                 self.sorter.key(doc, env)
-                for doc, env in zip(docs, envs(docs, self.run.env), strict=True)
+                for doc, env in zip(paced(docs, 2), envs(docs, self.run.env), strict=True)
             ]
-            return docs.take(sorted(range(len(docs)), key=keys.__getitem__))
+            return docs.take(paced_sorted(range(len(docs)), keys.__getitem__))
         return self.sorter.sort(docs, self.run.env)
 
     async def result(self) -> AsyncIterator[Batch]:
@@ -160,8 +163,9 @@ class _SortBuffer:
             if self.limit is not None:
                 docs = docs.cut(0, self.limit) if type(docs) is MetaBatch else docs[: self.limit]
             self.docs = []
-            async for part in rechunk(docs):
-                yield part
+            metas = drained(docs.meta, BATCH_DOCUMENTS) if type(docs) is MetaBatch else None
+            for part in drained(docs, BATCH_DOCUMENTS):
+                yield part if metas is None else MetaBatch(part, next(metas))
             return
         if self.docs:
             await self._spill()

@@ -16,6 +16,8 @@ from msgspec import Struct, field
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.batching import drained
+from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_query.stages.batch_sizes import BATCH_BYTES
 from psdb_query.stages.model import Run
 from psdb_query.stages.ports import SpillFile
@@ -152,16 +154,14 @@ class ExternalSort:
 
     def _take(self) -> list[Record]:
         records, self._records, self._size_bytes = self._records, [], 0
-        records.sort(key=_KEY)
-        return records
+        return paced_sorted(records, _KEY)
 
     async def sorted(self) -> AsyncIterator[list[Record]]:
         """Yield all records in stable sorted order."""
         if not self._runs:
-            records = self._take()
-            for at in range(0, len(records), _OUT_RECORDS):
+            for records in drained(self._take(), _OUT_RECORDS):
                 await self._run.ports.yield_point(1)
-                yield records[at : at + _OUT_RECORDS]
+                yield records
             return
         if self._records:
             await self._runs.write(self._take())
@@ -197,9 +197,9 @@ class DocumentBuffer:
         async for records in self._runs.drain_runs():
             yield [doc for _, doc in records]
         buffered, self._buffered, self._size_bytes = self._buffered, [], 0
-        for at in range(0, len(buffered), _OUT_RECORDS):
+        for documents in drained(buffered, _OUT_RECORDS):
             await self._run.ports.yield_point(1)
-            yield buffered[at : at + _OUT_RECORDS]
+            yield documents
 
     async def close(self) -> None:
         await self._runs.close()

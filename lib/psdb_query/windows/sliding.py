@@ -19,6 +19,7 @@ from bson.decimal128 import Decimal128
 
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING
+from psdb_base.scheduling.pausing import CHUNK, paced
 from psdb_query.accumulators.core import State, null_if_missing
 from psdb_query.accumulators.keys import key_of
 from psdb_query.accumulators.quantiles import discrete_percentile
@@ -78,9 +79,9 @@ def slide(
         start, stop = window
         if start >= end:
             state, first, end = new(), start, start
-        while end < stop:
-            state.add(values[end])
-            end += 1
+        for at in range(end, stop) if stop - end < CHUNK else paced(range(end, stop)):
+            state.add(values[at])
+        end = max(end, stop)
         while first < start:
             state.remove(values[first])
             first += 1

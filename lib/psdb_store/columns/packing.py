@@ -10,6 +10,7 @@ from typing import Final, Protocol, TypeAlias
 from msgspec import Struct
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.columnar.column import IN_DICTIONARY, IN_HEAP, INT, Column, Heap
 from psdb_query.columnar.segments import Array, Ints, offsets_of, ranges, segment_sums
 
@@ -135,6 +136,7 @@ class Unpacked:
         counts = self.offsets[documents + 1] - starts
         return self.column.take(ranges(starts, counts)), counts
 
+    @pausable
     def take(self, documents: Ints) -> Packed:
         """Return the column of some documents, for immediate use instead of the cache."""
         column, counts = self.select(documents)

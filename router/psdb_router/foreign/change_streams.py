@@ -8,6 +8,7 @@ events on the old engine, such as the drop of its copy, are never returned.
 from __future__ import annotations
 
 from psdb_base.encoding import bson_codec
+from psdb_base.encoding.document_arrays import joined
 from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch.replies import cursor_elements
 
@@ -34,6 +35,4 @@ def truncate_batch(reply_body: bytes, cursor_id: int, db: str, end: str) -> byte
         raise moved_error(db)
     # The cursor is reported as open even if the drop has closed it, so the next `getMore` fails.
     batch = [bson_codec.encode(event) for event in events]
-    return b"".join(
-        cursor_elements(cursor_id, cursor["ns"], batch, b"nextBatch", resume_token=token)
-    )
+    return joined(cursor_elements(cursor_id, cursor["ns"], batch, b"nextBatch", resume_token=token))

@@ -37,6 +37,7 @@ _first_bytes: Final = itemgetter(slice(4, 9))
 _EMPTY_TIMESTAMP: Final = b'{"t":0,"i":0}'
 
 
+@pausable
 def try_plain_documents(
     raws: list[bytes], decoded: list[Document] | None = None
 ) -> tuple[list[Document], list[bytes]] | None:

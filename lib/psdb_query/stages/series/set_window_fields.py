@@ -184,7 +184,8 @@ class _PartitionBuffer:
         if type(batch) is MetaBatch:
             for doc, meta in zip(batch, batch.meta, strict=True):
                 self._evaluate([doc], {**self.run.env, META: meta})
-            self.metas = [*(self.metas or []), *batch.meta]
+            self.metas = self.metas or []
+            self.metas += batch.meta
         else:
             self._evaluate(batch, self.run.env)
         await self.buffer.add(list(batch), self.run.size_of(batch))
