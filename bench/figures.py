@@ -1,6 +1,6 @@
 """Measures the figures of the README and the performance page, and rewrites both (`make figures`).
 
-A complete run takes about half an hour on two cores, and needs an idle machine. Each measurement
+A complete run takes about an hour on two cores, and needs an idle machine. Each measurement
 is stored in `bench/results/NAME.json` as soon as it ends, with the versions and the machine, so an
 interrupted run can be completed by naming the rest.
 
@@ -25,6 +25,7 @@ import clickbench
 import deployments
 import documents
 import large
+import latency
 import pairs
 import series
 import small_changes
@@ -56,6 +57,14 @@ def _versus(mongod: Path, quick: bool) -> list[versus.Figures]:
     return runs
 
 
+def _latency(mongod: Path, quick: bool) -> dict[str, Any]:
+    arguments = [f"--mongod={mongod}", *(["--documents=20000", "--only=report"] if quick else [])]
+    return {
+        topology: latency.compare(latency.parse_options([topology, *arguments]))
+        for topology in ("default", "sharded")
+    }
+
+
 def _small_changes(mongod: Path, _quick: bool) -> dict[str, list[float]]:
     with pairs.both("single", mongod) as sides:
         return small_changes.measure(sides)
@@ -63,6 +72,7 @@ def _small_changes(mongod: Path, _quick: bool) -> dict[str, list[float]]:
 
 MEASUREMENTS: dict[str, Callable[[Path, bool], Any]] = {
     "versus": _versus,
+    "latency": _latency,
     "documents": lambda mongod, quick: documents.compare(mongod, megabytes=1 if quick else 30),
     "small_changes": _small_changes,
     "series": lambda mongod, quick: series.measure(mongod, 5000 if quick else 1_000_000),

@@ -7,7 +7,7 @@ from statistics import geometric_mean
 from typing import Final
 
 from markup import join, table
-from performance import ROOT, read
+from performance import ROOT, latency_ratios, read
 
 _METHOD: Final = (
     "Other projects wrote the work in the first five rows. A ratio is PSDB's figure over that of "
@@ -17,7 +17,7 @@ _METHOD: Final = (
 
 
 def figures() -> str:
-    rows = [_server_tests(), _driver_tests(), _clickbench(), _ycsb(), _tpcc(), _loads()]
+    rows = [_server_tests(), _driver_tests(), _clickbench(), _ycsb(), _tpcc(), _loads(), _latency()]
     return join([_METHOD, table(("Work", "Result"), rows)])
 
 
@@ -83,4 +83,14 @@ def _loads() -> list[str]:
     return [
         "[Bulk loads](docs/reference/performance.md#kinds-of-document) of six kinds of document",
         f"{min(ratios):.1f} to {max(ratios):.1f} times the CPU time",
+    ]
+
+
+def _latency() -> list[str]:
+    rows = read("latency")["figures"]["default"]
+    reads, writes = (geometric_mean(latency_ratios(rows, kind)) for kind in (0, 1))
+    return [
+        "[Small requests](docs/reference/performance.md#small-requests-beside-heavy-work) beside "
+        "heavy work",
+        f"{reads:.1f} (reads) and {writes:.1f} (writes) times the 99th percentile of latency",
     ]

@@ -25,6 +25,25 @@ def _documents(figures: Results) -> str:
     return table(("Work", *figures["Load"]), rows)
 
 
+def latency_ratios(rows: Results, kind: int) -> list[float]:
+    """Return the ratios of one topology's reads (0) or writes (1)."""
+    return [(ours[kind] + 5) / (theirs[kind] + 5) for ours, theirs in rows.values()]
+
+
+def _latency(figures: Results) -> str:
+    columns = [(rows, kind) for rows in figures.values() for kind in (0, 1)]
+
+    def cell(rows: Results, name: str, kind: int) -> str:
+        return " / ".join(f"{side[kind]:.0f}" for side in rows.get(name, ()))
+
+    body = [
+        [name, *(cell(rows, name, kind) for rows, kind in columns)] for name in figures["sharded"]
+    ]
+    ratios = [latency_ratios(*column) for column in columns]
+    body.append(["Ratio", *(f"{geometric_mean(one):.1f} ({max(one):.1f})" for one in ratios)])
+    return table(("Beside", "Reads", "Writes", "Sharded reads", "Sharded writes"), body)
+
+
 def _small_changes(figures: Results) -> str:
     rows = [[title, *(f"{one:.1f}" for one in row)] for title, row in figures.items()]
     return table(("Request", "PSDB: CPU, ms", "Log, kB", "MongoDB: CPU, ms", "Log, kB"), rows)
@@ -70,6 +89,7 @@ TABLES: Final[dict[str, tuple[str, Callable[[Any], str]]]] = {
     "@REQUESTS@": ("versus", comparison.requests),
     "@CONCURRENCY@": ("versus", comparison.concurrency),
     "@RESOURCES@": ("versus", comparison.resources),
+    "@LATENCY@": ("latency", _latency),
     "@DOCUMENTS@": ("documents", _documents),
     "@SMALL_CHANGES@": ("small_changes", _small_changes),
     "@SERIES@": ("series", _series),

@@ -244,6 +244,8 @@ async def _serve(
     # The loop would track each stage of each pipeline, only to close those left at exit.
     sys.set_asyncgen_hooks(firstiter=None)
     collector.keep_pauses_short()
+    # The journal's thread needs the interpreter lock several times for one write.
+    sys.setswitchinterval(scheduler.SLICE_SECONDS / 8)
     scheduler.use_clock(time.perf_counter).after_turn = collector.after_turn
     LargeDocuments.building = collector.freezing
     Pause.submit = partial(world.disk.submit, "long calls")

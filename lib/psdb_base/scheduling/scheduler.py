@@ -22,7 +22,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context, ContextVar
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 SLICE_SECONDS: Final = 0.002
 """The length of a turn, and so the usual wait of a short request that arrives during one."""
@@ -189,6 +189,22 @@ def use_clock(clock: Callable[[], float]) -> Scheduler:
     loop: Any = asyncio.get_running_loop()
     running.clock, loop.scheduler = clock, Scheduler(clock)
     return Scheduler.current()
+
+
+class Release(asyncio.Event):
+    """The event that ends a hold on something. Its holder is `awaited` while it has waiters."""
+
+    _waiting = 0
+
+    async def wait(self) -> Literal[True]:
+        self._waiting += 1
+        try:
+            return await super().wait()
+        finally:
+            self._waiting -= 1
+
+    def has_waiters(self) -> bool:
+        return self._waiting > 0
 
 
 @contextmanager

@@ -19,7 +19,7 @@ from psdb_store.indexes.btree import BTree
 from psdb_store.pages.tree import PagedTree
 
 MERGE_ENTRIES: Final = 4096
-"""The number of entries that are merged in one iteration of the event loop."""
+"""The number of entries that are merged without a pause."""
 _READ_ENTRIES: Final = 256
 
 

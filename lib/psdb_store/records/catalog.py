@@ -48,6 +48,7 @@ from psdb_store.records.catalog_history import CatalogHistory
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import DOCUMENT_CACHE
 from psdb_store.records.sessions import SessionTable
+from psdb_world.collector import release_later
 
 ID_INDEX_SPEC: Final[Document] = {"v": 2, "key": {"_id": 1}, "name": "_id_"}
 
@@ -165,7 +166,8 @@ class Catalog:
         self.history.dropped(c)
         if c.search_indexes is not None:
             self.on_search_change(c)
-        DOCUMENT_CACHE.forget(c.records.loaded if type(c.records) is PagedRecords else c.records)
+        loaded = c.records.loaded if type(c.records) is PagedRecords else c.records
+        release_later(DOCUMENT_CACHE.forget(loaded))
         if c.data is not None:
             c.data.cached_file.drop()
             self.discarded.append(c.data.path)

@@ -28,7 +28,7 @@ from psdb_base.documents.repeated_names import with_single_id
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.memory_budget import MemoryBudget
-from psdb_base.scheduling.scheduler import awaited
+from psdb_base.scheduling.scheduler import Release, awaited
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import IdIndex, Index
@@ -221,9 +221,9 @@ class Collection:
     @contextmanager
     def blocking_writes(self) -> Iterator[None]:
         """Make writers wait until the block ends. The collection must not be busy."""
-        self.busy = event = asyncio.Event()
+        self.busy = event = Release()
         try:
-            with awaited():
+            with awaited(event.has_waiters):
                 yield
         finally:
             if self.busy is event:

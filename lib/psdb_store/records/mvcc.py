@@ -346,7 +346,7 @@ class MvccStore:
 
         if not self._is_deferred:
             self._is_deferred = True
-            in_background(resume)
+            in_background(resume, is_awaited=True)  # the limit on memory depends on it
 
     def _expire_views(self) -> None:
         """Expire the oldest views while they prevent a return to `pinned_bytes`.

@@ -252,16 +252,22 @@ class DocumentCache:
             new.doc = doc
             self.add(new)
 
-    def forget(self, records: Mapping[int, Record]) -> None:
-        """Remove the records of a dropped collection, if they may fill much of the cache."""
+    def forget(self, records: Mapping[int, Record]) -> list[Document]:
+        """Remove a dropped collection's documents, if they may fill much of the cache.
+
+        Return them, because freeing them at once would take far longer.
+        """
+        removed = []
         if len(records) * 4 > len(self._records):
             cached, self._records = self._records, deque()
             for record in cached:
                 if records.get(record.rid) is record:
+                    removed.append(record.doc)
                     record.doc = None
                     self._bytes -= len(record.raw)
                 else:
                     self._records.append(record)
+        return removed
 
     def discard(self, record: Record) -> None:
         """Drop the document of a purged version. Its entry goes when a sweep reaches it."""

@@ -9,7 +9,6 @@ large commit first computes its `ChangeSet` in slices (`compute_commit`).
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
 from itertools import repeat
@@ -22,7 +21,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable, uninterrupted
-from psdb_base.scheduling.scheduler import awaited
+from psdb_base.scheduling.scheduler import Release, awaited
 from psdb_store.log.entry import SessionPart
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.segments import WITH_PREPARED
@@ -107,7 +106,7 @@ class Transaction(RowWriter):
         self.view = view
         self.reads_at_time = False
         self.quota: StagingQuota | None = None
-        self.ended = asyncio.Event()
+        self.ended = Release()
         self.is_open = True
         self.is_committed = False
         self.prepared: PreparedTransaction | None = None
@@ -357,7 +356,7 @@ class Transaction(RowWriter):
     async def compute_commit(self) -> ChangeSet | None:
         """Do most of the work of `commit` in slices. Return None if the catalog keeps changing."""
         for _ in range(ATTEMPTS_MAX):
-            with awaited():  # by every writer of its documents
+            with awaited(self.ended.has_waiters):
                 changes = ChangeSet(self._writer, is_large=True).compute(self._final_rows())
             if changes.is_current:
                 return changes

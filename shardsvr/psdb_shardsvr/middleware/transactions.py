@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
+from psdb_base.scheduling.scheduler import awaited
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.auth.targets import written_namespaces
 from psdb_server.declarations.model import Declaration, Kind
@@ -128,7 +129,8 @@ class StatementSteps:
                     if (refusal := self._refusal(db, name)) is not None:
                         transaction.work.end()
                         return _refuse(command, refusal, is_routed=transaction.is_routed)
-                reply: Reply = await run(request)
+                with awaited(transaction.work.ended.has_waiters):
+                    reply: Reply = await run(request)
             except BaseException as error:
                 if (
                     isinstance(error, MongoError)

@@ -143,8 +143,7 @@ class _Output:
 class _Turn:
     """The right of one sub-pipeline to run.
 
-    If all of them ran in each iteration of the event loop, other clients would wait for the sum of
-    their slices.
+    Each is a task, and would otherwise get a first slice and a share of the scheduler's time.
     """
 
     def __init__(self, lock: asyncio.Lock) -> None:
@@ -154,7 +153,7 @@ class _Turn:
     async def begin(self) -> None:
         is_free = not self._lock.locked()
         self._is_held = await self._lock.acquire()
-        if is_free:  # the previous turn may have ended in this iteration
+        if is_free:  # or the turns would follow each other as short work
             await next_turn()
 
     def end(self) -> None:
