@@ -88,9 +88,9 @@ def _loads() -> list[str]:
 
 def _latency() -> list[str]:
     rows = read("latency")["figures"]["default"]
+    link = "docs/reference/performance.md#small-requests-beside-heavy-work"
     reads, writes = (geometric_mean(latency_ratios(rows, kind)) for kind in (0, 1))
     return [
-        "[Small requests](docs/reference/performance.md#small-requests-beside-heavy-work) beside "
-        "heavy work",
+        f"[Small requests]({link}) beside heavy work",
         f"{reads:.1f} (reads) and {writes:.1f} (writes) times the 99th percentile of latency",
     ]
