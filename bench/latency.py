@@ -8,7 +8,8 @@ time, so a stall shows in every request that it delays. Four fifths of the reque
 percentiles, with 5 ms added to each, so that tiny times do not decide it.
 
 `--stretches` measures PSDB alone, and lists its longest stretches without a pause.
-`--flood` replaces the application with 32 connections that send lookups as fast as they can.
+`--requests` selects what runs beside the heavy work: the application, `none`, or a `flood` from 32
+connections that send lookups as fast as they can.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
+from itertools import product
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -228,6 +230,14 @@ def flood(collection: Collection, total: int, seconds: int) -> list[list[float]]
     return [sorted(reads)] * 2
 
 
+def none(_collection: Collection, _total: int, seconds: int) -> list[list[float]]:
+    time.sleep(seconds / 2)
+    return [[0.0]] * 2
+
+
+REQUESTS = {send.__name__: send for send in (application, none, flood)}
+
+
 def measure(side: Side, name: str, total: int, send: Callable[..., Any]) -> list[float]:
     """Print a row, and return the 99th percentiles of the reads and of the writes."""
     with MongoClient(side.server.uri) as client:
@@ -240,7 +250,9 @@ def measure(side: Side, name: str, total: int, send: Callable[..., Any]) -> list
     rows = [(one[len(one) // 2], one[len(one) * 99 // 100], one[-1]) for one in both]
     cells = [" / ".join(f"{millis:.1f}" for millis in row) for row in rows]
     own = f"{statistics.median(rounds):.2f}" if rounds else ""
-    print(f"| {name} | {side.name} | {cells[0]} | {cells[1]} | {own} |", flush=True)
+    print(
+        f"| {name}, {send.__name__} | {side.name} | {cells[0]} | {cells[1]} | {own} |", flush=True
+    )
     return [row[1] for row in rows]
 
 
@@ -282,7 +294,7 @@ def compare(options: argparse.Namespace) -> dict[str, list[list[float]]]:
     """Return, for each kind of heavy work and each side, the result of `measure`."""
     is_sharded, total = options.topology == "sharded", options.documents
     names = [name for name in CLIENTS if is_sharded or name not in SHARDED_ONLY]
-    send, results = flood if options.flood else application, {}
+    results = {}
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         sides = list(start(stack, Path(directory), options))
         log = stretches.StallLog(Path(directory, "psdb"))
@@ -293,7 +305,9 @@ def compare(options: argparse.Namespace) -> dict[str, list[list[float]]]:
         print("|---|---|--:|--:|--:|")
         for name in options.only.split(",") if options.only else names:
             results[name] = []
-            for side in sides:
+            for send, side in product(
+                map(REQUESTS.get, options.requests or ["application"]), sides
+            ):
                 with ExitStack() as others:
                     for other in (one for one in sides if one is not side):
                         others.enter_context(other.server.suspended())
@@ -301,7 +315,7 @@ def compare(options: argparse.Namespace) -> dict[str, list[list[float]]]:
             for stretch in log.stretches()[: options.stretches]:
                 print(f"    {stretch}", flush=True)
     for at, kind in enumerate(("Reads", "Writes") if len(sides) > 1 else ()):
-        ratios = [(ours[at] + 5) / (theirs[at] + 5) for ours, theirs in results.values()]
+        ratios = [(ours[at] + 5) / (theirs[at] + 5) for ours, theirs, *_ in results.values()]
         print(f"{kind}: mean {statistics.geometric_mean(ratios):.2f}, worst {max(ratios):.1f}")
     return results
 
@@ -314,7 +328,7 @@ def parse_options(arguments: list[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--documents", type=int, default=500_000)
     parser.add_argument("--only", help=f"some of {','.join(CLIENTS)}")
     parser.add_argument("--stretches", type=int, default=0, metavar="N")
-    parser.add_argument("--flood", action="store_true")
+    parser.add_argument("--requests", action="append", choices=REQUESTS)
     return parser.parse_args(arguments)
 
 

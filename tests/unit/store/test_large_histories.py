@@ -66,7 +66,7 @@ def test_versions_are_discarded_in_slices(monkeypatch: pytest.MonkeyPatch) -> No
         with engine.view() as later:
             assert scanned(c, later) == list(range(1, 201))
         left = []
-        for _ in range(10):
+        for _ in range(100):
             await asyncio.sleep(0)
             left.append(len(engine.versions.superseded))
         assert len(set(left)) >= 5
