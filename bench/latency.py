@@ -250,9 +250,7 @@ def measure(side: Side, name: str, total: int, send: Callable[..., Any]) -> list
     rows = [(one[len(one) // 2], one[len(one) * 99 // 100], one[-1]) for one in both]
     cells = [" / ".join(f"{millis:.1f}" for millis in row) for row in rows]
     own = f"{statistics.median(rounds):.2f}" if rounds else ""
-    print(
-        f"| {name}, {send.__name__} | {side.name} | {cells[0]} | {cells[1]} | {own} |", flush=True
-    )
+    print("", f"{name}, {send.__name__}", side.name, *cells, own, "", sep=" | ", flush=True)
     return [row[1] for row in rows]
 
 
@@ -294,7 +292,7 @@ def compare(options: argparse.Namespace) -> dict[str, list[list[float]]]:
     """Return, for each kind of heavy work and each side, the result of `measure`."""
     is_sharded, total = options.topology == "sharded", options.documents
     names = [name for name in CLIENTS if is_sharded or name not in SHARDED_ONLY]
-    results = {}
+    senders, results = [REQUESTS[one] for one in options.requests or ["application"]], {}
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         sides = list(start(stack, Path(directory), options))
         log = stretches.StallLog(Path(directory, "psdb"))
@@ -305,9 +303,7 @@ def compare(options: argparse.Namespace) -> dict[str, list[list[float]]]:
         print("|---|---|--:|--:|--:|")
         for name in options.only.split(",") if options.only else names:
             results[name] = []
-            for send, side in product(
-                map(REQUESTS.get, options.requests or ["application"]), sides
-            ):
+            for send, side in product(senders, sides):
                 with ExitStack() as others:
                     for other in (one for one in sides if one is not side):
                         others.enter_context(other.server.suspended())
