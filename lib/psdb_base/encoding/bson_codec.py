@@ -297,8 +297,11 @@ def documents_in(array: bytes) -> list[bytes]:
     end, last, append, find = 4, len(array) - 1, raws.append, array.index
     with suppress(IndexError, ValueError, struct.error):
         while array[end] == 0x03:
-            start = find(0, end) + 1  # skip the element's key
-            append(array[start : (end := start + _size_at(array, start)[0])])
+            stop, count = end + LARGE_BYTES, len(raws)
+            while end < stop and array[end] == 0x03:
+                start = find(0, end) + 1  # skip the element's key
+                append(array[start : (end := start + _size_at(array, start)[0])])
+            pace((len(raws) - count) // 2)
     if end != last:
         raise MongoError(Code.INVALID_BSON, "an array of documents was expected")
     return raws

@@ -7,6 +7,7 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import pausable
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.replies import cursor_id_of
 from psdb_wire.channel import check_reply, error_of
@@ -65,6 +66,7 @@ def without_times(document: Document) -> Document:
     return {name: value for name, value in document.items() if name not in ("ok", *_TIMES)}
 
 
+@pausable
 def read_batch(body: bytes) -> tuple[int, list[bytes]]:
     """Return the cursor id and raw documents of a reply body; raise its error if it is one."""
     if is_error(body):

@@ -7,6 +7,7 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.scheduling.pausing import pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.stages.fragments import Reassembly
 from psdb_query.stages.meta import with_scores
@@ -19,6 +20,7 @@ from psdb_server.peers.shards import Shard
 BATCH_DOCUMENTS: Final = 1000
 
 
+@pausable
 async def documents_of(stream: ShardCursor, ports: PipelinePorts) -> AsyncIterator[Batch]:
     """Yield the decoded batches of a shard cursor."""
     async for raws in batches_of(stream, ports):

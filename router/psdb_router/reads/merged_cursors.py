@@ -10,11 +10,11 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from itertools import repeat, starmap
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from bson.int64 import Int64
 
@@ -22,6 +22,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_DOCUMENTS
+from psdb_base.scheduling.pausing import hosted_for_all, pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.stages.encoding import encode_result
 from psdb_query.stages.fragments import EXAMINED, is_for_stages
@@ -47,6 +48,23 @@ _UNREACHABLE: Final = frozenset(
 )
 
 
+_Reply: TypeAlias = tuple[int, list[bytes]] | MongoError
+"""The cursor id and the batch of a shard's reply, or the error that it reports."""
+
+
+async def _split_reply(send: Callable[[], Awaitable[bytes]]) -> _Reply:
+    """Send a request, and split its reply into documents. That takes long for 16 MiB."""
+
+    @pausable
+    async def split(body: bytes) -> _Reply:
+        try:
+            return read_batch(body)
+        except MongoError as error:
+            return error.copy()
+
+    return await hosted_for_all(split(await send()))
+
+
 class ShardCursor:
     """A cursor on one shard, with a buffer of the documents received."""
 
@@ -66,7 +84,7 @@ class ShardCursor:
         self.cursor_id = cursor_id
         self.batch = deque(batch)
         self._received = len(batch)
-        self._next: asyncio.Task[bytes] | None = None
+        self._next: asyncio.Task[_Reply] | None = None
 
     @property
     def at_end(self) -> bool:
@@ -88,8 +106,8 @@ class ShardCursor:
                 "batchSize": max(wanted, _GROWTH * (self._received + 1)),
                 **self.passthrough.for_get_more(),
             }
-            work = self.passthrough.send(self._channel, self._db, command)
-            self._next = asyncio.get_running_loop().create_task(work)
+            work = partial(self.passthrough.send, self._channel, self._db, command)
+            self._next = asyncio.get_running_loop().create_task(_split_reply(work))
 
     async def fill(self) -> None:
         """Wait until a document is buffered or the cursor is exhausted."""
@@ -98,7 +116,7 @@ class ShardCursor:
             request = self._next
             assert request is not None
             try:
-                body = await shield(request)
+                reply = await shield(request)
             except asyncio.CancelledError:
                 request.cancel()  # the batch is no longer needed, so stop the shard
                 raise
@@ -106,11 +124,10 @@ class ShardCursor:
                 if request.done() and self._next is request:
                     self._next = None
                 del request  # break the cycle task -> error -> traceback -> this frame
-            try:
-                self.cursor_id, batch = read_batch(body)
-            except MongoError as error:
+            if isinstance(reply, MongoError):
                 self.cursor_id = 0
-                raise _located(error, self._channel) from None
+                raise _located(reply.copy(), self._channel)
+            self.cursor_id, batch = reply
             self.batch.extend(batch)
             self._received += len(batch)
             self.passthrough.examined += len(batch)

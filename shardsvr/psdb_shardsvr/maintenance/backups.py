@@ -12,7 +12,8 @@ if TYPE_CHECKING:
     from psdb_store.log.journal import Journal
     from psdb_world.ports import Random
 
-PIECE_BYTES: Final = 8 * 1024 * 1024
+PIECE_BYTES: Final = 1024 * 1024
+"""The member and a router each copy a piece several times without a pause."""
 _PIECE_ENTRIES: Final = 4096
 
 
