@@ -246,7 +246,7 @@ async def _serve(
     collector.keep_pauses_short()
     # The journal's thread needs the interpreter lock several times for one write.
     sys.setswitchinterval(scheduler.SLICE_SECONDS / 8)
-    scheduler.use_clock(time.perf_counter).after_turn = collector.after_turn
+    (await scheduler.use_clock(time.perf_counter)).after_turn = collector.after_turn
     LargeDocuments.building = collector.freezing
     Pause.submit = partial(world.disk.submit, "long calls")
     try:

@@ -151,7 +151,10 @@ SCHEDULES_CALLBACKS = {
 
 def test_long_work_yields_only_through_the_pausing_module() -> None:
     allowed = {
-        "sleep(0)": {"shardsvr/psdb_shardsvr/catalog/local_catalog.py"},  # lets a new task start
+        "sleep(0)": {
+            "lib/psdb_base/scheduling/scheduler.py",
+            "shardsvr/psdb_shardsvr/catalog/local_catalog.py",  # lets a new task start
+        },
         ".call_soon(": SCHEDULES_CALLBACKS,
         "off_loop(": {
             "lib/psdb_base/scheduling/pausing.py",

@@ -27,7 +27,7 @@ from typing import Any, Final, Literal
 SLICE_SECONDS: Final = 0.002
 """The length of a turn, and so the usual wait of a short request that arrives during one."""
 IDLE_SECONDS: Final = 0.000_025
-"""An iteration that takes less has run nothing of a request."""
+"""An iteration that takes less has run nothing of a request. A slow machine has its own limit."""
 _IDLE_ITERATIONS: Final = 3
 """One is not enough, since a request has steps that only pass a result on."""
 _SHARE: Final = 0.5
@@ -94,9 +94,11 @@ class Scheduler:
 
     Attributes:
         after_turn: Does the periodic work of the process that long work makes necessary.
+        idle_seconds: The longest iteration that counts as idle.
     """
 
     after_turn: Callable[[], object] = staticmethod(_always)
+    idle_seconds = IDLE_SECONDS
 
     def __init__(
         self, clock: Callable[[], float] = _no_time, context: Context | None = None
@@ -142,7 +144,7 @@ class Scheduler:
         """Account for the short work since the previous iteration."""
         now = self._clock()
         seconds, self._looked_at = now - self._looked_at, now
-        if seconds < IDLE_SECONDS:
+        if seconds < self.idle_seconds:
             self._idle_iterations += 1
         else:
             self._idle_iterations = 0
@@ -184,11 +186,19 @@ class Scheduler:
         return queue.popleft() if queue else None
 
 
-def use_clock(clock: Callable[[], float]) -> Scheduler:
+async def use_clock(clock: Callable[[], float]) -> Scheduler:
     """Let a real clock end slices and measure the running loop, which must be the only one."""
     loop: Any = asyncio.get_running_loop()
-    running.clock, loop.scheduler = clock, Scheduler(clock)
-    return Scheduler.current()
+    # If no iteration counted as idle, long work would get only its share even on an idle server.
+    durations = []
+    for _ in range(15):
+        began = clock()
+        await asyncio.sleep(0)
+        durations.append(clock() - began)
+    scheduler = Scheduler(clock)
+    scheduler.idle_seconds = max(IDLE_SECONDS, 3 * sorted(durations)[len(durations) // 2])
+    running.clock, loop.scheduler = clock, scheduler
+    return scheduler
 
 
 class Release(asyncio.Event):

@@ -27,7 +27,6 @@ class Machine:
 
     def __init__(self):
         self.now, self.used, self.tasks = 1.0, Counter(), []
-        scheduler.use_clock(lambda: self.now)
 
     def spend(self, name, seconds=UNIT):
         self.now += seconds
@@ -59,10 +58,19 @@ def run(monkeypatch):
     monkeypatch.setattr(scheduler.running, "clock", scheduler.running.clock)
     monkeypatch.setattr(scheduler.running, "end", 0.0)
 
-    async def main(script):
-        await script(Machine())
+    async def main(script, iteration_seconds):
+        machine = Machine()
 
-    return lambda script: asyncio.run(main(script))
+        def iterate():
+            machine.spend("loop", iteration_seconds)
+            asyncio.get_running_loop().call_soon(iterate)
+
+        if iteration_seconds:
+            iterate()
+        await scheduler.use_clock(lambda: machine.now)
+        await script(machine)
+
+    return lambda script, iteration_seconds=0: asyncio.run(main(script, iteration_seconds))
 
 
 def test_long_work_of_every_kind_gets_equal_time_however_it_counts(run):
@@ -101,6 +109,15 @@ def test_long_work_keeps_its_share_under_a_flood(run, iteration_seconds):
         assert 0.22 < machine.used["long"] / machine.used.total() < 0.4
 
     run(script)
+
+
+def test_a_machine_whose_empty_iterations_are_slow_counts_as_idle(run):
+    async def script(machine):
+        machine.start(hosted(machine.paced("long")))
+        await machine.run_for(1)
+        assert machine.used["long"] > 0.85
+
+    run(script, iteration_seconds=2 * scheduler.IDLE_SECONDS)
 
 
 def test_awaited_work_overtakes_the_rest_without_starving_it(run):
