@@ -153,6 +153,7 @@ def test_long_work_yields_only_through_the_pausing_module() -> None:
     allowed = {
         "sleep(0)": {
             "lib/psdb_base/scheduling/scheduler.py",
+            "lib/psdb_query/stages/grouping/facet.py",  # lets the other branches run
             "shardsvr/psdb_shardsvr/catalog/local_catalog.py",  # lets a new task start
         },
         ".call_soon(": SCHEDULES_CALLBACKS,

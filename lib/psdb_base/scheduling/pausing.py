@@ -25,7 +25,7 @@ import asyncio
 import sys
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Iterator
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import Context, ContextVar
 from itertools import chain, islice
 from operator import length_hint
@@ -206,6 +206,22 @@ def within_slice(work: Callable[..., T], *arguments: Any) -> T:
     if type(getcurrent()) is not _Runner:
         running.steps = 0  # the fast path begins a slice of its own
     return work(*arguments)
+
+
+@contextmanager
+def slice_of_steps() -> Iterator[None]:
+    """Give a block a new slice of `PAUSE_STEPS`, which the clock does not end.
+
+    This is for the repetition of work whose input has changed during a pause. If every attempt
+    paused, other requests could change the input every time.
+    """
+    end, running.end, running.steps, Pause.is_overdue = running.end, 0.0, 0, False
+    count = Pause.count
+    try:
+        yield
+    finally:
+        if Pause.count == count:  # a pause has begun another slice
+            running.end = end
 
 
 def off_loop(work: Callable[[], T]) -> Callable[[], T] | None:

@@ -22,6 +22,7 @@ from psdb_base.scheduling.pausing import (
     TooLongError,
     hosted,
     pausable,
+    slice_of_steps,
     within_slice,
 )
 from psdb_server.optimizations import Optimizations
@@ -96,7 +97,9 @@ async def store(
         ordered: Stop at the first error.
     """
     c, options, pauses = target.collection, target.collection.options, Pause.count
-    outcome = Outcome(batch := await hosted(_first_checked(target, batches)))
+    is_repeated, writer.is_repeating = writer.is_repeating, True
+    batch = await hosted(_first_checked(target, batches, is_repeated=is_repeated))
+    outcome = Outcome(batch)
     optimizations, computed = writer.op.optimizations, None
     is_sliced = batch.is_large and batch.count == 1 and not batch.errors
     attempts = ATTEMPTS_MAX if is_sliced and optimizations.allows("slicedWrites") else 0
@@ -120,6 +123,7 @@ async def store(
             writer.op.check()
             batch.errors[0] = error.copy()
         attempts = 0 if computed is None else attempts
+    writer.is_repeating = False
     outcome.written = [] if writer.op.profiled else None
     with writer.unit() as unit:
         if computed is not None:
@@ -234,8 +238,9 @@ def _next_checked(target: Target, batches: Iterator[Batch]) -> Batch | None:
 
 
 @pausable
-async def _first_checked(target: Target, batches: Iterator[Batch]) -> Batch:
-    return target.check(next(batches))
+async def _first_checked(target: Target, batches: Iterator[Batch], *, is_repeated: bool) -> Batch:
+    with slice_of_steps() if is_repeated else nullcontext():
+        return target.check(next(batches))
 
 
 def _is_current(writer: Writer, c: Collection, batch: Batch) -> bool:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import count
 
 import pytest
 
 from psdb_base.scheduling import scheduler
+from psdb_base.scheduling.pausing import Pause
+from psdb_shardsvr.writes import storing
 from sim.deployment import Deployment
 from sim.loop import SimLoop, run
 from support.thresholds import shrunk
@@ -70,3 +73,42 @@ def test_the_wait_depends_neither_on_its_steps_nor_on_the_long_requests(
 def test_a_slice_in_every_iteration_is_noticed(monkeypatch):
     monkeypatch.setattr(scheduler, "_IDLE_ITERATIONS", 0)
     assert slices_waited(monkeypatch, SHORT["write"], 8) > 4
+
+
+def test_a_small_facet_is_a_short_request(monkeypatch):
+    pipeline = [{"$facet": {"page": [{"$limit": 5}], "total": [{"$count": "n"}]}}]
+    command = {"aggregate": "c", "pipeline": pipeline, "cursor": {}}
+    assert slices_waited(monkeypatch, command, 8) < 8
+
+
+@pytest.mark.parametrize("is_multi", [False, True])
+def test_short_writes_do_not_starve_an_update_that_outlasts_a_slice(monkeypatch, is_multi):
+    """Each of its pauses lets the document change, so one attempt must get by without any."""
+    ticks = count(1)
+    monkeypatch.setattr(scheduler.running, "end", 0.0)
+    monkeypatch.setattr(scheduler.running, "clock", lambda: next(ticks) * scheduler.SLICE_SECONDS)
+    loop = SimLoop(1)
+    slow = {"q": {"$expr": {"$abs": "$n"}}, "u": {"$inc": {"a.$[].v": 1}}, "multi": is_multi}
+
+    async def main():
+        cluster = Deployment(loop, 1, sharded=False, members=1)
+        await cluster.start()
+        client = cluster.client("slow")
+        await client.command("d", {"insert": "c", "documents": [{"n": 1, "a": [{"v": 0}] * 500}]})
+        changes, first_checked = [], storing._first_checked
+
+        async def overtaken(*arguments, **options):
+            pauses, batch = Pause.count, await first_checked(*arguments, **options)
+            if Pause.count != pauses and len(changes) < 10:
+                changes.append(None)
+                with monkeypatch.context() as patch:
+                    patch.setattr(storing, "_first_checked", first_checked)
+                    await cluster.client("short").command("d", SHORT["write"])
+            return batch
+
+        monkeypatch.setattr(storing, "_first_checked", overtaken)
+        await client.command("d", {"update": "c", "updates": [slow]})
+        (stored,) = (await client.command("d", {"find": "c"}))["cursor"]["firstBatch"]
+        assert (len(changes), stored["n"], stored["a"]) == (1, 2, [{"v": 1}] * 500)
+
+    run(loop, main())

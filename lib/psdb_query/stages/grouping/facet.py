@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.scheduling.pausing import hosted, next_turn, paced
+from psdb_base.scheduling.pausing import hosted, paced
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import check_field_name
 from psdb_query.sizes import check_results, sizes_of
@@ -153,8 +153,8 @@ class _Turn:
     async def begin(self) -> None:
         is_free = not self._lock.locked()
         self._is_held = await self._lock.acquire()
-        if is_free:  # or the turns would follow each other as short work
-            await next_turn()
+        if is_free:  # the previous turn may have ended in this iteration
+            await asyncio.sleep(0)  # a small `$facet` must not wait in the queue of long work
 
     def end(self) -> None:
         if self._is_held:
