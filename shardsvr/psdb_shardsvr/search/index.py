@@ -20,6 +20,7 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import hosted_for_all, pausable, yield_point
+from psdb_base.scheduling.scheduler import awaited
 from psdb_query.describe import value_text
 from psdb_query.search.engines import import_queries, parse_definition
 from psdb_query.search.segments.contents import Encoded, ExpansionError, SegmentedContents
@@ -233,7 +234,8 @@ class SearchIndex:
             operations.end(op)
         self._spawn(opened.upkeep.run)
         while True:
-            await self._apply_backlog(opened)
+            with awaited(lambda: self._awaited):  # by searches
+                await self._apply_backlog(opened)
             if not self._backlog and not self._awaited:
                 self._changed.clear()
                 await self._changed.wait()

@@ -31,8 +31,8 @@ SHORT = {
 }
 
 
-def slices_waited(monkeypatch, command, long_requests, seed=1):
-    """Return the most slices that ran during one of several requests."""
+def slices_waited(monkeypatch, command, long_requests, seed=1, before=()):
+    """Return the most slices that ran during one of several requests, each after `before`."""
     loop, turns = SimLoop(seed), []
 
     def take_time(_scheduler):
@@ -51,6 +51,8 @@ def slices_waited(monkeypatch, command, long_requests, seed=1):
         long, counts = [asyncio.ensure_future(one.command("d", LONG)) for one in others], []
         await asyncio.sleep(5 * SLICE_SECONDS)
         for _ in range(5):
+            for earlier in before:
+                await client.command("d", earlier)
             turns.clear()
             await client.command("d", command)
             counts.append(len(turns))
@@ -79,6 +81,18 @@ def test_a_small_facet_is_a_short_request(monkeypatch):
     pipeline = [{"$facet": {"page": [{"$limit": 5}], "total": [{"$count": "n"}]}}]
     command = {"aggregate": "c", "pipeline": pipeline, "cursor": {}}
     assert slices_waited(monkeypatch, command, 8) < 8
+
+
+def test_a_search_does_not_wait_in_the_queue_for_its_index(monkeypatch):
+    index = {"definition": {"mappings": {"dynamic": True}}}
+    search = {"$search": {"equals": {"path": "n", "value": 1}}}
+    command = {"aggregate": "c", "pipeline": [search], "cursor": {}}
+    before = [
+        {"createSearchIndexes": "c", "indexes": [index]},
+        {"insert": "c", "documents": [{"t": "ant " * 300}] * 20},
+    ]
+    few, many = (slices_waited(monkeypatch, command, n, before=before) for n in (3, 12))
+    assert many < 2 * few
 
 
 @pytest.mark.parametrize("is_multi", [False, True])
