@@ -209,19 +209,19 @@ def within_slice(work: Callable[..., T], *arguments: Any) -> T:
 
 
 @contextmanager
-def slice_of_steps() -> Iterator[None]:
-    """Give a block a new slice of `PAUSE_STEPS`, which the clock does not end.
+def repetition(number: int) -> Iterator[None]:
+    """Give a longer slice to work that is repeated because its input has changed during a pause.
 
-    This is for the repetition of work whose input has changed during a pause. If every attempt
-    paused, other requests could change the input every time.
+    If every attempt paused, other requests could change the input every time. The first repetition
+    gets `PAUSE_STEPS`, whatever the clock says, and each further one four times as many.
     """
-    end, running.end, running.steps, Pause.is_overdue = running.end, 0.0, 0, False
-    count = Pause.count
+    end, running.end, count, Pause.is_overdue = running.end, 0.0, Pause.count, False
+    running.steps = PAUSE_STEPS - (PAUSE_STEPS << 2 * (number - 1))
     try:
         yield
     finally:
         if Pause.count == count:  # a pause has begun another slice
-            running.end = end
+            running.end, running.steps = end, max(0, running.steps)
 
 
 def off_loop(work: Callable[[], T]) -> Callable[[], T] | None:

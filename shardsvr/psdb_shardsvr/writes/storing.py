@@ -22,7 +22,7 @@ from psdb_base.scheduling.pausing import (
     TooLongError,
     hosted,
     pausable,
-    slice_of_steps,
+    repetition,
     within_slice,
 )
 from psdb_server.optimizations import Optimizations
@@ -97,17 +97,16 @@ async def store(
         ordered: Stop at the first error.
     """
     c, options, pauses = target.collection, target.collection.options, Pause.count
-    is_repeated, writer.is_repeating = writer.is_repeating, True
-    batch = await hosted(_first_checked(target, batches, is_repeated=is_repeated))
-    outcome = Outcome(batch)
+    discarded, writer.discarded = writer.discarded, 0
+    outcome = Outcome(batch := await hosted(_first_checked(target, batches, discarded)))
     optimizations, computed = writer.op.optimizations, None
     is_sliced = batch.is_large and batch.count == 1 and not batch.errors
     attempts = ATTEMPTS_MAX if is_sliced and optimizations.allows("slicedWrites") else 0
     while True:
         # An error too is only valid for the version and the options that it was found for.
-        if Pause.count != pauses and not (await resume() and c.options is options):
-            return outcome
-        if not _is_current(writer, c, batch):
+        is_valid = Pause.count == pauses or (await resume() and c.options is options)
+        if not (is_valid and _is_current(writer, c, batch)):
+            writer.discarded = discarded + 1
             return outcome
         if computed is not None and not computed.is_current:
             computed = None
@@ -123,7 +122,6 @@ async def store(
             writer.op.check()
             batch.errors[0] = error.copy()
         attempts = 0 if computed is None else attempts
-    writer.is_repeating = False
     outcome.written = [] if writer.op.profiled else None
     with writer.unit() as unit:
         if computed is not None:
@@ -238,8 +236,8 @@ def _next_checked(target: Target, batches: Iterator[Batch]) -> Batch | None:
 
 
 @pausable
-async def _first_checked(target: Target, batches: Iterator[Batch], *, is_repeated: bool) -> Batch:
-    with slice_of_steps() if is_repeated else nullcontext():
+async def _first_checked(target: Target, batches: Iterator[Batch], discarded: int) -> Batch:
+    with repetition(discarded) if discarded else nullcontext():
         return target.check(next(batches))
 
 

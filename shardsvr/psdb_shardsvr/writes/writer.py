@@ -46,10 +46,10 @@ class Writer:
     Attributes:
         retryable: Each statement takes effect once, however often it is sent.
         all_or_nothing: An error stops the remaining statements.
-        is_repeating: The latest batch was computed, but not written; see `storing.store`.
+        discarded: The consecutive batches that were outdated before `store` could write them.
     """
 
-    __slots__ = ("_by", "_engine", "is_repeating", "op")
+    __slots__ = ("_by", "_engine", "discarded", "op")
     retryable = False
     all_or_nothing = False
 
@@ -57,7 +57,7 @@ class Writer:
         self.op = op
         self._engine = engine
         self._by = by
-        self.is_repeating = False
+        self.discarded = 0
 
     def latest_records(self, c: Collection) -> Callable[[int], Record | None]:
         """Return the function that gives the version of a record that a write would replace."""
@@ -209,7 +209,7 @@ class TransactionWriter(Writer):
     def __init__(self, op: Operation, transaction: Transaction) -> None:
         self.op = op
         self._transaction = transaction
-        self.is_repeating = False
+        self.discarded = 0
 
     def unit(self) -> Unit:
         """Return the transaction, which has the interface of a write unit."""

@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from psdb_base.scheduling import scheduler
+from psdb_base.scheduling import pausing, scheduler
 from psdb_base.scheduling.pausing import Pause
 from psdb_shardsvr.writes import storing
 from sim.deployment import Deployment
@@ -96,9 +96,11 @@ def test_a_search_does_not_wait_in_the_queue_for_its_index(monkeypatch):
 
 
 @pytest.mark.parametrize("is_multi", [False, True])
-def test_short_writes_do_not_starve_an_update_that_outlasts_a_slice(monkeypatch, is_multi):
+@pytest.mark.parametrize("slice_steps", [20_000, 300])
+def test_short_writes_do_not_starve_a_slow_update(monkeypatch, is_multi, slice_steps):
     """Each of its pauses lets the document change, so one attempt must get by without any."""
     ticks = count(1)
+    monkeypatch.setattr(pausing, "PAUSE_STEPS", slice_steps)
     monkeypatch.setattr(scheduler.running, "end", 0.0)
     monkeypatch.setattr(scheduler.running, "clock", lambda: next(ticks) * scheduler.SLICE_SECONDS)
     loop = SimLoop(1)
@@ -111,8 +113,8 @@ def test_short_writes_do_not_starve_an_update_that_outlasts_a_slice(monkeypatch,
         await client.command("d", {"insert": "c", "documents": [{"n": 1, "a": [{"v": 0}] * 500}]})
         changes, first_checked = [], storing._first_checked
 
-        async def overtaken(*arguments, **options):
-            pauses, batch = Pause.count, await first_checked(*arguments, **options)
+        async def overtaken(*arguments):
+            pauses, batch = Pause.count, await first_checked(*arguments)
             if Pause.count != pauses and len(changes) < 10:
                 changes.append(None)
                 with monkeypatch.context() as patch:
@@ -123,6 +125,7 @@ def test_short_writes_do_not_starve_an_update_that_outlasts_a_slice(monkeypatch,
         monkeypatch.setattr(storing, "_first_checked", overtaken)
         await client.command("d", {"update": "c", "updates": [slow]})
         (stored,) = (await client.command("d", {"find": "c"}))["cursor"]["firstBatch"]
-        assert (len(changes), stored["n"], stored["a"]) == (1, 2, [{"v": 1}] * 500)
+        assert 0 < len(changes) < 6
+        assert (stored["n"], stored["a"]) == (1 + len(changes), [{"v": 1}] * 500)
 
     run(loop, main())
