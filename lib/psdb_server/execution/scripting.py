@@ -67,6 +67,7 @@ class Scripts:
 
     Attributes:
         used: A script has been compiled, so evaluation should go through `run`.
+        has_functions: One is a `$function`. A slow expression sets only `used`.
         read_stored: Returns the documents of `system.js`.
     """
 
@@ -81,7 +82,7 @@ class Scripts:
         self._slot: ScriptSlot | None = None
         self._replayed: list[tuple[_Call, Any]] = []
         self._defers = False
-        self.used = False
+        self.used = self.has_functions = False
 
     def load_stored(self, documents: list[Document]) -> None:
         """Define a global variable for each document of `system.js`."""
@@ -105,7 +106,7 @@ class Scripts:
 
     def compile_function(self, source: str) -> Callable[[list[Any]], Any]:
         """Compile a function of positional arguments."""
-        self.used = True
+        self.used = self.has_functions = True
 
         def call(arguments: list[Any]) -> Any:
             result = self._call_once("fn", source, [None, to_script(arguments)])

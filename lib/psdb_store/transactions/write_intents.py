@@ -26,13 +26,11 @@ CONFLICT: Final = (
 
 
 class IntentHolder(Protocol):
-    """A transaction that holds write intents.
+    """A transaction that holds write intents."""
 
-    Attributes:
-        ended: Opens when it has released them.
-    """
-
-    ended: asyncio.Event
+    @property
+    def ended(self) -> asyncio.Event:
+        """Opens when it has released them."""
 
     @property
     def is_prepared(self) -> bool:

@@ -187,6 +187,29 @@ def test_each_increment_by_a_script_counts(things: Any) -> None:
 
 
 @pytest.mark.workload
+def test_short_writes_do_not_starve_a_loop_on_the_script_thread(things: Any) -> None:
+    things.update_one({"_id": 1}, {"$set": {"a": [0] * 20_000}})
+    added = {"$map": {"input": "$a", "in": {"$add": [{"$abs": "$$this"}, 1]}}}
+    is_done = threading.Event()
+
+    def increment() -> None:
+        while not is_done.is_set():
+            things.update_one({"_id": 1}, {"$inc": {"n": 1}})
+
+    threads = [threading.Thread(target=increment) for _ in range(3)]
+    for thread in threads:
+        thread.start()
+    try:
+        update = {"q": {"_id": 1}, "u": [{"$set": {"a": added}}]}
+        things.database.command("update", "things", updates=[update], maxTimeMS=20_000)
+    finally:
+        is_done.set()
+        for thread in threads:
+            thread.join(BOUND_SECONDS)
+    assert things.find_one({"_id": 1})["a"] == [1] * 20_000
+
+
+@pytest.mark.workload
 def test_a_record_that_changes_while_a_script_examines_it(
     client: MongoClient[dict[str, Any]], things: Any
 ) -> None:
