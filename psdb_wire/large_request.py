@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
-from psdb_base.scheduling.pausing import hosted, pausable
+from psdb_base.scheduling.pausing import hosted, pausable, uninterrupted
 from psdb_wire import compression
 from psdb_wire.admission import SMALL_BYTES_MAX, AdmissionControl, Summary
 from psdb_wire.budget import Flow, Ticket
@@ -79,12 +80,13 @@ class LargeRequest:
 
         Raises RefusedError, or MongoError for a malformed message.
         """
-        admission, message = self._admission, None
+        admission, message, read = self._admission, None, partial(self._read, parse)
         await self._wait(self._space)
         self.buffer.since += self._connection.queued_seconds
         await self._receive()
         if not self._summary.is_complete:
-            message = await self._load(parse)
+            # Without a ticket, nothing would limit the copies that paused requests hold.
+            message = await self._load(lambda: uninterrupted(read))
             self.opening = opening_of(message.raw)
             self.opening.compressor = message.compressor
             self._summary = (
@@ -97,8 +99,7 @@ class LargeRequest:
             await self._wait(ticket)
         if message is not None:
             return message
-        # Only this parsing may pause, since the ticket covers the memory that it holds meanwhile.
-        return await hosted(self._load(parse))
+        return await hosted(self._load(read))
 
     def close(self) -> None:
         """Free the space in the spool."""
@@ -110,8 +111,12 @@ class LargeRequest:
         return self._summary.flow(self._expanded_size)
 
     @pausable
-    async def _load(self, parse: Callable[[bytes], Message]) -> Message:
+    async def _load(self, read: Callable[[], Message]) -> Message:
         await self._admission.pacer.turn(self._flow(), self._expanded_size)
+        return read()
+
+    @pausable
+    def _read(self, parse: Callable[[bytes], Message]) -> Message:
         return parse(self.buffer.read())
 
     async def _wait(self, ticket: Ticket) -> None:
