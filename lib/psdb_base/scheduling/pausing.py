@@ -118,7 +118,8 @@ def pace(steps: int, *, may_stop: bool = False) -> None:
     runner, frame = getcurrent(), sys._getframe(1)  # noqa: SLF001
     head_start = PAUSE_STEPS * 7 // 8  # after a missed pause, the next attempt follows soon
     taken = max(1, total - head_start * Pause.is_overdue)
-    if type(runner) is _Runner and _is_over():
+    # The check would count such steps as a stall unless they are followed by a pause.
+    if type(runner) is _Runner and (_is_over() or (may_stop and total >= PAUSE_STEPS)):
         if may_pause(frame):
             if may_stop and (check := CHECK.get()) is not None:
                 check(min(total, PAUSE_STEPS))

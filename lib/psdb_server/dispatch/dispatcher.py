@@ -167,9 +167,9 @@ class CommandNode(NodeBase):
                 reply = RawReply(replies.document_elements(reply))
             if message.flags & MORE_TO_COME:
                 return None
-            ok = b"" if reply.has_ok else replies.OK_ELEMENT
+            end = (b"" if reply.has_ok else replies.OK_ELEMENT) + self.reply_times(op)
             CHECK.set(None)  # the cursor has advanced, so an interruption would lose the batch
-            raw = replies.message_of(message.request_id, reply.content, ok + self.reply_times(op))
+            raw = replies.message_of(message.request_id, reply.content, end)
         except Exception as error:  # noqa: BLE001 -- the one place where errors become replies
             failure = error
             if isinstance(error, MongoError) and op is not None and op.has_effect:

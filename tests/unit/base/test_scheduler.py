@@ -10,6 +10,7 @@ import pytest
 
 from psdb_base.scheduling import scheduler
 from psdb_base.scheduling.pausing import (
+    CHECK,
     PAUSE_STEPS,
     hosted,
     in_background,
@@ -118,6 +119,19 @@ def test_a_machine_whose_empty_iterations_are_slow_counts_as_idle(run):
         assert machine.used["long"] > 0.85
 
     run(script, iteration_seconds=2 * scheduler.IDLE_SECONDS)
+
+
+def test_steps_that_may_pause_are_not_reported_as_a_stall_while_time_is_left(run):
+    @pausable
+    async def large_step():
+        pace(1000 * PAUSE_STEPS, may_stop=True)
+
+    async def script(_machine):
+        CHECK.set((reported := []).append)
+        await hosted(large_step())
+        assert reported == [PAUSE_STEPS, 0]
+
+    run(script)
 
 
 def test_awaited_work_overtakes_the_rest_without_starving_it(run):
