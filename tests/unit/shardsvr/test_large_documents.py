@@ -48,7 +48,7 @@ async def stored(server: Deployment) -> list[Doc]:
 async def started(work: Awaitable[Doc], iterations: int = 3) -> asyncio.Future[Doc]:
     task = asyncio.ensure_future(work)
     for _ in range(iterations):
-        await asyncio.sleep(0)
+        await pausing.next_turn()
     assert not task.done()
     return task
 

@@ -152,7 +152,7 @@ def test_small_inserts_do_not_make_a_large_one_check_its_keys_at_once() -> None:
                     number += 1
                     unit.insert(c, bson_codec.encode({"_id": -number, "a": -number}))
                     unit.commit()
-                await asyncio.sleep(0)
+                await pausing.next_turn()
             await writing
         assert work.longest < 12 * COUNT
         assert await keys_of(server) == 4 * COUNT + number
@@ -317,7 +317,9 @@ def test_a_pipeline_holds_few_heavy_documents_at_a_time(monkeypatch: pytest.Monk
 
 
 @pytest.mark.workload
-def test_densify_counts_integers_without_general_arithmetic() -> None:
+def test_densify_counts_integers_without_general_arithmetic(monkeypatch) -> None:
+    monkeypatch.setattr(pausing, "PAUSE_STEPS", 20_000)  # the scheduler's calls would count too
+
     async def scenario(server: Deployment) -> list[int]:
         await server.run(insert({"v": 0}, {"v": COUNT}))
         totals = []

@@ -202,7 +202,7 @@ def test_a_change_during_any_pause_is_respected(monkeypatch, rival):
             await server.run(insert(wide(_id=1, k=1, n=0)))
             task = asyncio.ensure_future(server.send(replace({"k": 1}, wide(k=1, n=1))))
             for _ in range(delay):
-                await asyncio.sleep(0)
+                await pausing.next_turn()
             await server.run(RIVALS[rival])
             modified = (await task).get("nModified", 0)
             outcomes.add(modified)
