@@ -11,8 +11,8 @@ it ready. Long work waits in one queue, from which one entry at a time gets a tu
 An entry that has had its turn returns to the end of the queue, so all get equal time. Work that
 others wait for (`awaited`) overtakes the rest, or they would wait for the whole queue as well.
 
-An event loop does not tell whether callbacks are ready. The scheduler runs in every iteration while
-its queue is not empty, and infers that from the time that has passed since the previous one.
+An event loop does not expose its ready callbacks. The scheduler runs in every iteration while its
+queue is not empty, and infers from the time since the previous one whether any have run.
 """
 
 from __future__ import annotations
