@@ -109,6 +109,18 @@ def test_a_narrow_range_of_another_index_is_read_once(run):
     assert cost["documents"] < 1000
 
 
+def test_a_read_by_a_later_field_of_the_queries_index_replaces_many_small_queries(run):
+    indexes = {"key": {"user": 1, "group": 1}, "name": "u"}, {"key": {"group": -1}, "name": "g"}
+    documents = [
+        {"_id": n, "user": n % 200, "group": n // 200 % 3, "rank": n % 7} for n in range(3000)
+    ]
+    view = [{"$match": {"group": {"$in": [0, 1]}, "rank": 0}}]
+    found, cost = run(*load(*indexes, view=view, documents=documents), join(**BY_USER, pipeline=[]))
+    kept = sorted((n for n in range(0, 3000, 7) if n // 200 % 3 < 2), key=lambda n: n // 200 % 3)
+    assert ids(found) == {u: [n for n in kept if n % 200 == u] for u in range(USERS)}
+    assert cost["uses", "fullRead"]
+
+
 @pytest.mark.parametrize(
     ("condition", "rest"),
     [

@@ -12,9 +12,10 @@ advance, so there can be several attempts:
 2. At the cost of decoding every document.
 3. If the documents were too large for the work spent, whenever that has quadrupled.
 
-Some reads gain little from columns: those that follow an index with further fields, and those that
-sort their documents ahead of a stage such as `$unwind`. They are attempted only if they also
-examine fewer documents than the queries, or if the sub-pipeline sorts its matches anyway.
+Some reads gain little from columns: those that follow an index with other fields than that of an
+equality's queries, and those that sort their documents ahead of a stage such as `$unwind`. They are
+attempted only if they also examine fewer documents than the queries, or if the sub-pipeline sorts
+its matches anyway.
 
 A read with an unindexed join also decodes the whole joined collection, whereas a lookup of a few
 documents only scans one column of it. That cost postpones the read while lookups fetch few.

@@ -137,6 +137,8 @@ class Join:
         """The order of the index whose queries a full read replaces."""
         self._reading: Reading | None = None
         """The stages and the plan of the full read, once the join has attempted it."""
+        self._entries: int | None = None
+        """The index entries of that read, if an attempt has counted them."""
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         """Return the foreign documents for each local document, whose environment is in `envs`."""
@@ -296,12 +298,14 @@ class Join:
         order, work = self._order, self._full_read
         has_costly_stages = order.precedes_stages and not is_cheap_on_documents(read.pipeline)
         must_spare = order.has_record_ids or has_costly_stages
-        if not (must_spare or read.varying().keys() - {equated}) or own_sort(read.pipeline, reader):
+        has_other_fields = read.varying().keys() - ({equated, *order.sort} if equated else set())
+        if not (must_spare or has_other_fields) or own_sort(read.pipeline, reader):
             return True
         if work.spares_documents(None):
             return True  # a count would cost a router a query
-        entries = await read.entries(stored_of(self.foreign), self._run)
-        return not must_spare if entries is None else work.spares_documents(entries)
+        if self._entries is None:
+            self._entries = await read.entries(stored_of(self.foreign), self._run)
+        return not must_spare if self._entries is None else work.spares_documents(self._entries)
 
     async def _order_of_queries(self) -> ScanOrder | None:
         return most_frequent(await self.foreign.orders_of_queries())
