@@ -9,28 +9,33 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import threading
 from contextlib import suppress
 from functools import cache
 from typing import Final, NoReturn
+
+from psdb_base.scheduling.pausing import off_loop
 
 _THREAD_LIMITS: Final = ("OPENBLAS_NUM_THREADS", "VECLIB_MAXIMUM_THREADS", "MKL_NUM_THREADS")
 _X86_64_V2: Final = sum(1 << bit for bit in (0, 9, 13, 19, 20, 23))
 """SSE3, SSSE3, CMPXCHG16B, SSE4.1, SSE4.2 and POPCNT in the register ECX of CPUID leaf 1."""
 _TRIAL_SECONDS_MAX: Final = 60
+_IMPORTING: Final = threading.Lock()
+"""A request that cannot pause may import NumPy on the event loop while the thread does."""
 
 
 def has_numpy() -> bool:
-    """Return whether NumPy is usable. The first call imports it, which takes about 0.1 s."""
+    """Return whether NumPy is usable. The first call pauses for its import of about 0.1 s."""
     return numpy_problem() is None
 
 
 @cache
 def numpy_problem() -> str | None:
     """Import NumPy, or return the reason why it cannot run."""
-    if "numpy" not in sys.modules and _may_be_old_cpu() and not _survives_import():
+    if _lacks_instructions():
         return "its build needs instructions that this CPU lacks"
     try:
-        _import()
+        (off_loop(_import) or _import)()
     except (ImportError, RuntimeError) as error:
         return " ".join(str(error).split())
     return None
@@ -42,14 +47,20 @@ def _import() -> None:
     A server is one event loop that forks, so a thread pool would only cost memory, and its
     summation order would make results depend on the number of cores.
     """
-    saved = {name: os.environ[name] for name in _THREAD_LIMITS if name in os.environ}
-    os.environ.update(dict.fromkeys(_THREAD_LIMITS, "1"))  # read once, when BLAS is loaded
-    try:
-        import numpy  # noqa: F401
-    finally:
-        for name in _THREAD_LIMITS:
-            del os.environ[name]
-        os.environ.update(saved)
+    with _IMPORTING:
+        saved = {name: os.environ[name] for name in _THREAD_LIMITS if name in os.environ}
+        os.environ.update(dict.fromkeys(_THREAD_LIMITS, "1"))  # read once, when BLAS is loaded
+        try:
+            import numpy  # noqa: F401
+        finally:
+            for name in _THREAD_LIMITS:
+                del os.environ[name]
+            os.environ.update(saved)
+
+
+@cache  # a second trial could fork while the thread holds the locks of its import
+def _lacks_instructions() -> bool:
+    return "numpy" not in sys.modules and _may_be_old_cpu() and not _survives_import()
 
 
 def _may_be_old_cpu() -> bool:

@@ -39,7 +39,7 @@ OUTSIDE = {"open", *(f"import {name}" for name in SYSTEM_MODULES)}
 REAL_WORLD = ("lib/psdb_world/", "psdb/")
 """The implementation of the ports, and the launchers and clients, which are never simulated."""
 EXEMPT = {
-    "lib/psdb_base/numpy_support.py": {"import os"},
+    "lib/psdb_base/numpy_support.py": {"import os", "import threading"},
     "lib/psdb_server/diagnostics/host_info.py": {"import os", "import socket", "import subprocess"},
     "lib/psdb_server/diagnostics/process_info.py": {
         "import os",
@@ -158,6 +158,7 @@ def test_long_work_yields_only_through_the_pausing_module() -> None:
         },
         ".call_soon(": SCHEDULES_CALLBACKS,
         "off_loop(": {
+            "lib/psdb_base/numpy_support.py",
             "lib/psdb_base/scheduling/pausing.py",
             "lib/psdb_query/regex/engine.py",
             "lib/psdb_store/log/applier.py",

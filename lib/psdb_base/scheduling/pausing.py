@@ -146,7 +146,7 @@ def _pause(runner: _Runner, until: asyncio.Future[Any]) -> None:
         check(0)
 
 
-def is_slice_over(steps: int) -> bool:
+def _is_slice_over(steps: int) -> bool:
     """Count steps of work, and return whether the caller must now yield by its own means."""
     running.steps += steps
     if not (Pause.is_overdue or _is_over()):
@@ -162,7 +162,7 @@ async def yield_point(documents: int | None = None) -> bool:
 
     Without a count, the caller has done a whole slice of steps.
     """
-    if not is_slice_over(PAUSE_STEPS if documents is None else _steps_of(documents)):
+    if not _is_slice_over(PAUSE_STEPS if documents is None else _steps_of(documents)):
         return False
     await next_turn()
     return True
@@ -195,7 +195,7 @@ def in_background(
     def next_slice(_turn: object) -> None:
         running.steps = 0
         while work():
-            if is_slice_over(PAUSE_STEPS):
+            if _is_slice_over(PAUSE_STEPS):
                 scheduler.enqueue(is_awaited=is_awaited).add_done_callback(next_slice)
                 return
 
@@ -226,11 +226,11 @@ def repetition(number: int) -> Iterator[None]:
 
 
 def off_loop(work: Callable[[], T]) -> Callable[[], T] | None:
-    """Pause while a thread runs one long call that releases the interpreter lock.
+    """Pause while a thread runs one long call that releases or shares the interpreter lock.
 
     Return a function that gives the call's result or raises its error, or None if the callers allow
     no pause or there is no thread. This is not a general way to yield: it is reserved for regular
-    expressions and the hash of a large log entry, which cannot be divided.
+    expressions, the hash of a large log entry and the import of NumPy, which cannot be divided.
     """
     runner, submit = getcurrent(), Pause.submit
     if submit is None or type(runner) is not _Runner or not may_pause(sys._getframe()):  # noqa: SLF001

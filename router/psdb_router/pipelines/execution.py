@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.numpy_support import has_numpy
+from psdb_base.scheduling.pausing import pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query import columnar
 from psdb_query.collation.spec import Collation as Compiled
@@ -582,6 +583,7 @@ def target_shards(
     return shards_for(query, placement, {} if leading is None else leading.spec, body)
 
 
+@pausable
 async def open_pipeline(
     ports: RouterPorts,
     body: Document,

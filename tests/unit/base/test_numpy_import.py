@@ -28,6 +28,32 @@ def test_numpy_uses_one_thread_whatever_the_environment_says():
     assert output.split() == ["1", "4"]
 
 
+CONCURRENT_PROGRAM = """
+import asyncio, os, sys
+from psdb_base.numpy_support import has_numpy
+from psdb_base.scheduling.pausing import Pause, hosted, pausable
+
+@pausable
+async def request():
+    return has_numpy()
+
+async def main():
+    Pause.submit = asyncio.to_thread
+    paused = [asyncio.create_task(hosted(request())) for _ in range(2)]
+    await asyncio.sleep(0)
+    print(Pause.count, has_numpy(), *await asyncio.gather(*paused), "MKL_NUM_THREADS" in os.environ)
+
+asyncio.run(main())
+"""
+
+
+def test_requests_pause_for_the_import_unless_they_cannot():
+    environment = {name: value for name, value in os.environ.items() if name != "MKL_NUM_THREADS"}
+    command = [sys.executable, "-c", CONCURRENT_PROGRAM]
+    output = subprocess.check_output(command, env=environment, text=True)
+    assert output.split() == ["2", "True", "True", "True", "False"]
+
+
 @pytest.mark.external
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="emulates this machine's interpreter")
 @pytest.mark.parametrize(

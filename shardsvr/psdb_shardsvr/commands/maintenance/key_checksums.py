@@ -37,6 +37,7 @@ class KeyChecksums:
         for chunk in chunks(keys):
             self.add_entries(index_name, [key + suffix for key in chunk])
 
+    @pausable
     def add_entries(self, index_name: str, entries: list[bytes]) -> None:
         """Add a batch of encoded entries."""
         factor = hash(index_name) & _WORD | 1

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents.values import Document
@@ -35,18 +34,15 @@ class ColumnSort(Sort):
         super().__init__(*arguments, bounded=bounded)
         self._query = query
         self._vectorized = self._want = 0
-
-    @cached_property
-    def _steps(self) -> Iterator[bool] | None:
-        """The remaining steps of a sort on cached columns, or None if row code is in charge."""
-        scan = self._child
-        if isinstance(scan, ColumnScan) and scan.offers_batches:
-            return self._sort(_scanned(scan))
-        return None
+        self._steps: Iterator[bool] | None = None
+        """The remaining steps of a sort on columns, or None if row code is in charge."""
+        self._has_begun = False
 
     @pausable
     def pull(self, want: int) -> list[Record]:
-        self._want = want
+        if not self._has_begun and isinstance(self._child, ColumnScan):
+            self._steps = self._sort(_scanned(self._child)) if self._child.offers_batches else None
+        self._want, self._has_begun = want, True
         if self._steps is None and want >= _STEP_ROWS and self._has_long_index_scan():
             self._steps = self._sort(self._gathered())
         if self._steps is not None:
@@ -56,6 +52,7 @@ class ColumnSort(Sort):
             self._steps = None
         return super().pull(want)
 
+    @pausable
     def _has_long_index_scan(self) -> bool:
         return (
             isinstance(self._child, (Covered, Fetch))
@@ -115,6 +112,7 @@ class ColumnSort(Sort):
         self.works += scan.advanced
         self.total_bytes = scan.advanced * record_bytes
 
+    @pausable
     def _ordered(self, rows: list[Record]) -> list[Record]:
         if len(rows) >= _ROWS_MIN and has_numpy():
             batch = columns.reader.ColumnReader(self._collection).batch_of(rows)
