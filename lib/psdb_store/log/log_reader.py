@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import pausable
+from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, pausable
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.history import entry_times
 from psdb_store.log.journal import Journal
@@ -28,12 +28,16 @@ class LogReader:
         self.witnessed_after: int | None = None
 
     @pausable
+    @pausable
     async def read(
         self, after_index: int, limit: int, bytes_max: float = math.inf
     ) -> list[LogEntry]:
         """Return the entries of `read_lines`, parsed."""
-        lines = await self.read_lines(after_index, limit, bytes_max)
-        return [LogEntry.parse(line) for line in lines]
+        entries = []
+        for line in await self.read_lines(after_index, limit, bytes_max):
+            entries.append(LogEntry.parse(line))
+            pace(len(line) // BYTES_PER_STEP)
+        return entries
 
     @pausable
     async def read_lines(
