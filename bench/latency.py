@@ -91,6 +91,10 @@ class Neighbor:
         pattern = {"$regex": f"{WORDS[turn % len(WORDS)]} {WORDS[7]}", "$options": "i"}
         list(self._orders.find({"note": pattern}).sort("createdAt", -1).limit(20))
 
+    def loops(self, turn: int) -> None:
+        costly = {"$filter": {"input": "$items", "cond": {"$gt": ["$$this.cents", 8990]}}}
+        list(self._orders.find(self._part(turn % 10, 10) | {"$expr": {"$size": costly}}))
+
     def join(self, _turn: int) -> None:
         fields = {"from": "orders", "localField": "customer", "foreignField": "customer"}
         stages = [
@@ -139,7 +143,9 @@ class Neighbor:
 
 
 CLIENTS = {"nothing": 0} | {
-    name: 4 if name == "searches" else 1 for name in vars(Neighbor) if not name.startswith("_")
+    name: 4 if name in ("searches", "loops") else 1
+    for name in vars(Neighbor)
+    if not name.startswith("_")
 }
 SHARDED_ONLY = ("move", "backup")
 

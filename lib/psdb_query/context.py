@@ -65,11 +65,13 @@ class ScriptEngine(Protocol):
     """A JavaScript compiler. Exceptions in scripts are raised as JSInterpreterFailure (139).
 
     Attributes:
-        used: Whether something compiled in this context calls scripts or loops over arrays, and
-            should therefore be evaluated off the event loop.
+        used: Whether something compiled in this context calls scripts, and must therefore be
+            evaluated off the event loop.
+        may_be_slow: Whether it calls scripts or loops over arrays.
     """
 
     used: bool
+    may_be_slow: bool
 
     def compile_where(self, source: str) -> Callable[[Any, Env], bool]:
         """Compile `$where`: `(document, environment) -> whether it matches`."""

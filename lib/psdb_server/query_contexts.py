@@ -236,7 +236,7 @@ def parse_collation(spec: Document | None) -> Collation | None:
 def runs_quickly(context: CompileContext) -> bool:
     """Return whether nothing that was compiled in a context loops over arrays or calls scripts."""
     scripts = context.javascript  # the engine is what detects them
-    return scripts is not None and not scripts.used
+    return scripts is not None and not scripts.may_be_slow
 
 
 def _append_line(file: DiskFile, document: Document) -> None:

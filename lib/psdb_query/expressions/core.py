@@ -189,9 +189,9 @@ def applying(function: Callable[..., Any], evaluate: Evaluate, operands: Iterabl
 
 
 def mark_slow(expr: Expr, ctx: CompileContext) -> Expr:
-    """Mark an expression as potentially slow, so that it can run off the event loop."""
+    """Mark an expression as potentially slow for a single document."""
     if ctx.javascript is not None and not expr.is_constant:
-        ctx.javascript.used = True
+        ctx.javascript.may_be_slow = True
     return replace(expr, variables=expr.variables | {SCRIPT})
 
 
@@ -287,7 +287,7 @@ def _folded(expr: Expr, ctx: CompileContext, *, folds: bool = True) -> Expr:
                 return constant(expr.evaluate({}, {}))
         except TooLongError:
             if ctx.javascript is not None:
-                ctx.javascript.used = True
+                ctx.javascript.may_be_slow = True
         except MongoError:
             if ctx.fold_raises:
                 raise

@@ -43,8 +43,8 @@ class Filter:
         spec: The filter as the client sent it.
         tree: Its syntax tree.
         matches: The predicate, a function of a document and an environment.
-        is_scripted: Whether it should be evaluated off the event loop, because it is costly or
-            loops over arrays and a script engine is available.
+        is_scripted: Whether it should be applied after its plan, because it is costly or loops
+            over arrays and a script engine is available.
         has_expression: Whether it contains an `$expr`, which may read variables or fail.
         dependencies: What it reads, other than `paths`.
         is_trivial: Whether every document matches.

@@ -283,7 +283,7 @@ class Transform(Stage):
 
     @property
     def may_be_slow(self) -> bool:
-        """Whether it needs the thread of a pipeline that has scripts or loops."""
+        """Whether it needs the thread of a pipeline that has scripts."""
         return True
 
     def split(self, batch: Batch) -> Iterable[Batch]:

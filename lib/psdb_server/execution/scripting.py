@@ -67,7 +67,7 @@ class Scripts:
 
     Attributes:
         used: A script has been compiled, so evaluation should go through `run`.
-        has_functions: One is a `$function`. A slow expression sets only `used`.
+        may_be_slow: A script or a loop over an array has been compiled.
         read_stored: Returns the documents of `system.js`.
     """
 
@@ -82,7 +82,7 @@ class Scripts:
         self._slot: ScriptSlot | None = None
         self._replayed: list[tuple[_Call, Any]] = []
         self._defers = False
-        self.used = self.has_functions = False
+        self.used = self.may_be_slow = False
 
     def load_stored(self, documents: list[Document]) -> None:
         """Define a global variable for each document of `system.js`."""
@@ -91,7 +91,7 @@ class Scripts:
 
     def compile_where(self, source: str) -> Callable[[Document, Env], bool]:
         """Compile `$where`: an expression, a function body, or a function that reads `this`."""
-        self.used = True
+        self.used = self.may_be_slow = True
         if self._stored is None:
             self.load_stored(self.read_stored())
         selection = selection_of(source, self._variables)
@@ -106,7 +106,7 @@ class Scripts:
 
     def compile_function(self, source: str) -> Callable[[list[Any]], Any]:
         """Compile a function of positional arguments."""
-        self.used = self.has_functions = True
+        self.used = self.may_be_slow = True
 
         def call(arguments: list[Any]) -> Any:
             result = self._call_once("fn", source, [None, to_script(arguments)])
@@ -116,7 +116,7 @@ class Scripts:
 
     def compile_fold(self, source: str) -> Callable[[Any, list[list[Any]]], Any]:
         """Compile a function that takes a state, and is called once for each list of arguments."""
-        self.used = True
+        self.used = self.may_be_slow = True
 
         def fold(state: Any, calls: list[list[Any]]) -> Any:
             result = self._call_once("fold", source, [None, to_script([state, calls])])
@@ -221,11 +221,11 @@ class Scripts:
         try:
             return await op.watch(done)
         finally:
-            op.off_loop = False
             if done.done():
                 self._release(host, slot, done)
             else:  # stop the work even if this task is cancelled again
                 await shield(self._end(host, slot, done))
+            op.off_loop = False
             del done  # avoid a reference cycle through the exception's traceback
 
     async def _end(self, host: ScriptHost, slot: ScriptSlot, done: asyncio.Future[Any]) -> None:

@@ -83,7 +83,7 @@ class Compiler:
     def _is_shareable(self) -> bool:
         """Whether nothing compiled so far uses the script engine, which is one operation's."""
         scripts = self.context.javascript
-        return scripts is None or not scripts.used
+        return scripts is None or not scripts.may_be_slow
 
     def _get(self, key: tuple[Any, ...]) -> Any:
         assert self._cache is not None

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.collation.spec import Collation
 from psdb_query.context import Env
 from psdb_query.stages.output import identifies, merge_update_error, no_unique_index
@@ -178,6 +179,7 @@ class PipelineOutput:
                 )
         raise no_unique_index(through_router=True)
 
+    @pausable
     async def merge(
         self, target: MergeTarget, key: MergeKey, batch: Batch, env: Env
     ) -> MongoError | None:

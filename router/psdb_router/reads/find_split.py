@@ -10,6 +10,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.raw_fields import FieldSelector
 from psdb_base.limits import FIRST_BATCH_COUNT
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext, Env
 from psdb_query.dependencies import META
 from psdb_query.filters import compile_filter
@@ -122,10 +123,12 @@ def _key_of_excerpt(sorter: Sorter) -> Key:
     return key
 
 
+@pausable
 def _key_of_whole(key: _DocumentKey) -> Key:
     return lambda raw: key(bson_codec.decode(raw))
 
 
+@pausable
 def _projected(
     projection: Projection, sorter: Sorter | None, near: Near | None, env: Env, document: Document
 ) -> Document:
@@ -150,6 +153,7 @@ def _with_record_id(result: Document, document: Document) -> Document:
     return {**result, "$recordId": document["$recordId"]} if "$recordId" in document else result
 
 
+@pausable
 def _after(check: Callable[[Document], Any], key: _DocumentKey) -> _DocumentKey:
     """Return a key function that first calls `check`, which may raise."""
 

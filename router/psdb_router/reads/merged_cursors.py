@@ -292,6 +292,7 @@ class MergedSource:
         self._not_in_heap = list(range(len(streams)))
         self.exhausted = False
 
+    @pausable
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` documents, within the size limit of a reply."""
         for stream in self._streams:
@@ -329,6 +330,7 @@ class MergedSource:
                 stream.prefetch()
         return found
 
+    @pausable
     async def _next_sorted(self, count: int, key: Key) -> list[bytes]:
         """Return up to `count` documents that precede all others, or none at the end.
 

@@ -122,7 +122,7 @@ def may_use_columns(plan: ReadPlan, *, encodes: bool) -> bool:
     if read.limit is not None and (read.sort is None or access.sorted_by_index):
         return False  # only the first documents are needed
     scripts = read.context.javascript
-    has_loops = scripts is not None and scripts.used  # they can cost more than decoding
+    has_loops = scripts is not None and scripts.may_be_slow  # they can cost more than decoding
     return has_loops or gains_from_columns(plan.stages, encodes=encodes)
 
 

@@ -333,7 +333,7 @@ class Foreign:
                 raise view_collation_error(collection)
             collection = ports.runner.collections.get(ports.op, self._db, name)
             context = pipeline.context.expressions
-            if context.javascript is not None and not context.javascript.used:
+            if context.javascript is not None and not context.javascript.may_be_slow:
                 # A cached pipeline has the script engine of the operation that compiled it.
                 context = replace(context, javascript=ports.view_scripts)
             pipeline = compile_pipeline(

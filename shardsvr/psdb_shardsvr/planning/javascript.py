@@ -1,19 +1,20 @@
-"""Execution of queries that call JavaScript, such as `$where`.
+"""Execution of queries that call JavaScript, such as `$where`, or are otherwise slow.
 
-The query is planned without its scripts. A script thread then applies the full filter to batches of
-the plan's results, off the event loop. Documents are immutable, but a record can be replaced while
-a batch is being filtered. Where `Execution.refreshed` substitutes the new version, that is filtered
-again, so each returned record has passed the filter.
+The query is planned without those conditions, and the full filter is then applied to batches of the
+plan's results. JavaScript runs on a script thread, and any other filter pauses. Documents are
+immutable, but a record can be replaced while a batch is being filtered. Where `Execution.refreshed`
+substitutes the new version, that is filtered again, so each returned record has passed the filter.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import compress
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.scheduling.pausing import pausable
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.context import Env
 from psdb_query.sorting import Sorter, key_values
 from psdb_server.dispatch.operations import Operation
@@ -79,6 +80,7 @@ class ScriptedExecution:
             return True
         return self._inner.done and not self._recheck and not self._accepted
 
+    @pausable
     async def fetch(self, op: Operation, count: int) -> list[Record]:
         """Return up to `count` records; possibly none, even though `done` is still False."""
         if not self._accepted:
@@ -86,9 +88,7 @@ class ScriptedExecution:
             self._recheck = []
             await op.yield_point(len(records))
             if records:
-                documents = [record.document() for record in records]
-                kept = await self._scripts.run(op, lambda: self._select(records, documents))
-                self._keep(records, kept)
+                self._keep(records, await self._select(op, records))
         return self._take_accepted(count)
 
     def _batch_size(self, count: int) -> int:
@@ -109,9 +109,14 @@ class ScriptedExecution:
             1 if kept else min(BATCH_SIZE_MAX, 2 * max(len(records), self._min_batch_size))
         )
 
-    def _select(self, records: list[Record], documents: list[Document]) -> list[Record]:
+    @pausable
+    async def _select(self, op: Operation, records: list[Record]) -> list[Record]:
+        documents, scripts = [record.document() for record in records], self._scripts
         matches, env = self._matches, self.query.env
-        return list(compress(records, self._scripts.each(lambda doc: matches(doc, env), documents)))
+        if not scripts.used:
+            return list(compress(records, [matches(doc, env) for doc in paced(documents, 8)]))
+        work = partial(scripts.each, lambda doc: matches(doc, env), documents)
+        return list(compress(records, await scripts.run(op, work)))
 
     def matches(self, record: Record) -> bool:
         """Return whether a modified record still matches, without leaving the event loop."""

@@ -326,8 +326,7 @@ class StatementRun:
         """Write the leading records in one unit, and return their number."""
         first, evaluator = records[0], statement.evaluator
         resume = partial(self._selector.may_continue, self._request, target.collection, statement)
-        is_repeated = self._writer.discarded > 0
-        if evaluator is not None and evaluator.lacks(records, is_repeated=is_repeated):
+        if evaluator is not None and evaluator.lacks(records):
             await evaluator.precompute(self._op, records)
             await resume()
         is_large = evaluator is not None and len(first.raw) >= LARGE_BYTES

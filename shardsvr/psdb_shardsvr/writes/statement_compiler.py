@@ -77,7 +77,7 @@ class StatementCompiler:
         collation = source.get("collation") or (None if c is None else c.options.get("collation"))
         context, query = self._context, self.command.query
         # The script engine of a context remembers whether any statement has needed it.
-        is_used = context is None or (context.javascript is not None and context.javascript.used)
+        is_used = context and context.javascript and context.javascript.may_be_slow
         if context is None or is_used or query.varies or collation is not self._collation:
             context = self._context = query.for_write(collation)
             self._collation = collation

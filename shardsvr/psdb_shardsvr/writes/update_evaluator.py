@@ -42,13 +42,9 @@ class UpdateEvaluator:
     def is_scripted(self) -> bool:
         return self._scripts is not None
 
-    def lacks(self, records: list[Record], *, is_repeated: bool = False) -> bool:
-        """Return whether records must be passed to `precompute` before they can be written.
-
-        Other clients can change them while the thread runs. A repeated attempt therefore stays on
-        the event loop, unless it calls JavaScript; see `pausing.repetition`.
-        """
-        if self._scripts is None or (is_repeated and not self._scripts.has_functions):
+    def lacks(self, records: list[Record]) -> bool:
+        """Return whether records must be passed to `precompute` before they can be written."""
+        if self._scripts is None:
             return False
         return any(self._made.get(record.rid, (None,))[0] is not record for record in records)
 

@@ -187,7 +187,7 @@ def test_each_increment_by_a_script_counts(things: Any) -> None:
 
 
 @pytest.mark.workload
-def test_short_writes_do_not_starve_a_loop_on_the_script_thread(things: Any) -> None:
+def test_short_writes_do_not_starve_an_update_with_a_loop(things: Any) -> None:
     things.update_one({"_id": 1}, {"$set": {"a": [0] * 20_000}})
     added = {"$map": {"input": "$a", "in": {"$add": [{"$abs": "$$this"}, 1]}}}
     is_done = threading.Event()

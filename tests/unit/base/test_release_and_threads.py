@@ -118,6 +118,24 @@ async def test_the_operands_of_a_folded_array_are_retained() -> None:
 
 
 @on_loop
+async def test_a_backtracking_search_fails_on_the_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    submitted: list[Callable[[], Any]] = []
+
+    def submit(work: Callable[[], Any]) -> asyncio.Future[Any]:
+        submitted.append(work)
+        return asyncio.get_running_loop().run_in_executor(None, work)
+
+    @pausable
+    async def search() -> Any:
+        return compile_regex(r"^(a|aa)+\1$").search("a" * 100 + "b")
+
+    monkeypatch.setattr(Pause, "submit", submit)
+    with pytest.raises(MongoError, match="match limit exceeded"):
+        await hosted(search())
+    assert len(submitted) == 1
+
+
+@on_loop
 async def test_the_diff_of_many_new_fields_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 1000)
     new = {f"f{number}": 1 for number in range(9000)}

@@ -123,7 +123,7 @@ class Join:
         self._collation = self._context.collation
         self._undefined_is_null = Former.NULL_MATCHES_UNDEFINED.applies(self._context.version)
         self._pipeline = stage.pipeline or self._full_scan
-        # Loops over arrays have pause points, and a thread for each document would cost more.
+        # Another stage may have the scripts, and a thread for each document would cost more.
         self._run = replace(
             run, scripted=run.scripted and self._pipeline.dependencies.calls_scripts
         )

@@ -55,6 +55,7 @@ class ExplainedWrite:
         """Start a dry run."""
         return DryRun(self._plan.open(), self)
 
+    @pausable
     async def note(self, op: Operation, records: list[Record]) -> None:
         """Count the matched documents, and those that the update would modify."""
         self._found += len(records)
