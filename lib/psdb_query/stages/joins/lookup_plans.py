@@ -521,7 +521,9 @@ class EqualityJoin(Join):
         wanted = dict(pairs)
         missing = [key for key in paced(wanted) if key not in self._cache]
         if missing and self._cache_bytes > min(_CACHE_BYTES, self._run.memory_bytes):
-            self._cache, self._cache_bytes, missing = {}, 0, list(wanted)
+            for key in paced(list(self._cache), 32):  # freeing all matches at once would stall
+                del self._cache[key]
+            self._cache_bytes, missing = 0, list(wanted)
         for start in range(0, len(missing), LOOKUP_VALUES):
             keys = missing[start : start + LOOKUP_VALUES]
             values = list(map(wanted.__getitem__, keys))
