@@ -42,6 +42,8 @@ from psdb_store.records.catalog import Catalog
 from psdb_store.records.collection import Collection
 from psdb_world.ports import World
 
+TO_LEAVE_SET: Final = "To leave the set, drop the database local"
+"""Ends each refusal of a standalone, because a copy of a member's directory never rejoins."""
 _CONSTRAINTS: Final = ("unique", "prepareUnique")
 _PROGRESS_SECONDS: Final = 1.0
 
@@ -113,14 +115,14 @@ class OwnIndexes:
                 "version 0.8.0 and earlier stop replicating if the members' indexes differ, and "
                 f"this member has not seen a later version on {', '.join(older)}. Change the index "
                 "on the replica set's primary. Or upgrade all members, and run this one with "
-                "--replSet until it has reached them",
+                f"--replSet until it has reached them. {TO_LEAVE_SET}",
             )
         if c in self._unsettled:
             raise MongoError(
                 Code.ILLEGAL_OPERATION,
                 f"this member stopped before it learned whether its replica set committed the last "
                 f"change of the definition of {c.ns}. Start it with --replSet, let it catch up, "
-                "and shut it down again",
+                f"and shut it down again. {TO_LEAVE_SET}",
             )
         subject = {"after": self._commit, "uuid": c.uuid.hex(), "name": spec["name"]}
         kept = [

@@ -18,6 +18,7 @@ from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication.write_replies import with_fields
 from psdb_store.engine import LEFT_SET
+from psdb_store.own_indexes import TO_LEAVE_SET
 
 
 def may_log(command: Command) -> bool:
@@ -28,7 +29,7 @@ def refusal(subject: str, remedy: str) -> MongoError:
     return MongoError(
         Code.ILLEGAL_OPERATION,
         f"{subject} would take this member out of its replica set, because it runs without "
-        f"--replSet. {remedy}",
+        f"--replSet. {remedy}. {TO_LEAVE_SET}",
     )
 
 
@@ -42,8 +43,7 @@ class Membership:
         async def guard(request: Request) -> Reply:
             command = request.command
             if command.changes_setting and command.changes_files(request.body):
-                remedy = "Run it on the set's primary. To leave the set, drop the database local"
-                raise refusal(command.name, remedy)
+                raise refusal(command.name, "Run it on the set's primary")
             reply: Reply = await run(request)
             has_left = self._storage.engine.has_standalone_writes
             return with_fields(reply, {"warning": LEFT_SET}) if has_left else reply

@@ -24,6 +24,7 @@ from psdb_shardsvr.commands.cluster import replication
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import heartbeats
+from psdb_store import own_indexes
 from psdb_store.files.inventory import take_inventory
 from sim.client import ConnectionLost
 from sim.hosts.deployment import admin
@@ -108,6 +109,25 @@ def test_administration_is_harmless_or_refused():
         await replicas.settled()
         assert list(indexes(node)) == ["a"]
 
+    SimReplicas(3).run(script)
+
+
+def test_each_refusal_names_a_remedy_that_needs_no_other_member(monkeypatch):
+    """A copy of a member's directory may serve an application, which creates its indexes first."""
+    bodies = create(), create(collection="missing"), {"profile": 2}
+
+    async def script(replicas):
+        node = await stopped_secondary(replicas)
+        async with standalone(node):
+            for body in bodies:
+                with pytest.raises(MongoError, match="drop the database local"):
+                    await command(replicas, node, body, "db")
+            await command(replicas, node, {"dropDatabase": 1}, "local")
+            for body in bodies:
+                await command(replicas, node, body, "db")
+            assert list(indexes(node)) == ["a"]
+
+    monkeypatch.setattr(own_indexes, "_older_members", lambda *_: ["older:27017"])
     SimReplicas(3).run(script)
 
 
