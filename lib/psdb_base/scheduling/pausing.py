@@ -190,16 +190,17 @@ def in_background(
     work: Callable[[], object], context: Context | None = None, *, is_awaited: bool = False
 ) -> None:
     """Call a function as long work, until it returns false. Each call is a whole slice of steps."""
-    scheduler = Scheduler.current()
 
+    # A closure that named itself would be a cycle, and keep `work` alive until a collection.
     def next_slice(_turn: object) -> None:
         running.steps = 0
         while work():
             if _is_slice_over(PAUSE_STEPS):
-                scheduler.enqueue(is_awaited=is_awaited).add_done_callback(next_slice)
+                in_background(work, is_awaited=is_awaited)
                 return
 
-    scheduler.enqueue(is_awaited=is_awaited).add_done_callback(next_slice, context=context)
+    turn = Scheduler.current().enqueue(is_awaited=is_awaited)
+    turn.add_done_callback(next_slice, context=context)
 
 
 def within_slice(work: Callable[..., T], *arguments: Any) -> T:

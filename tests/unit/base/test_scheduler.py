@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections import Counter
 from contextlib import nullcontext
 
@@ -19,6 +20,7 @@ from psdb_base.scheduling.pausing import (
     yield_point,
 )
 from psdb_base.scheduling.scheduler import SLICE_SECONDS, awaited
+from psdb_world import collector
 
 UNIT = SLICE_SECONDS / 8
 
@@ -85,6 +87,22 @@ def test_long_work_of_every_kind_gets_equal_time_however_it_counts(run):
         assert list(machine.used.values()) == pytest.approx([0.25] * 4, rel=0.05)
 
     run(script)
+
+
+def test_finished_background_work_is_freed_without_a_collection(run):
+    async def script(machine):
+        def work():
+            return machine.spend("callback") and machine.used["callback"] < 3 * SLICE_SECONDS
+
+        reference = weakref.ref(work)
+        in_background(work)
+        del work
+        machine.start(machine.yielding("task"))
+        await machine.run_for(20 * SLICE_SECONDS)
+        assert reference() is None
+
+    with collector.paused():
+        run(script)
 
 
 @pytest.mark.parametrize("count", [1, 20])
