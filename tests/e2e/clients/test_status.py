@@ -188,7 +188,8 @@ def test_a_stale_heartbeat_is_no_lag_but_a_member_that_is_behind_has_one(tmp_pat
 def test_the_last_config_server_is_one_that_replaced_another(tmp_path) -> None:
     def members():
         done = psdb_status(cluster.uri, "--json")
-        rows = json.loads(done.stdout)["sets"][-1]["members"]
+        sets = json.loads(done.stdout)["sets"]  # none while the router waits for a stopped server
+        rows = sets[-1]["members"] if sets else []
         return done.returncode, {row["address"]: row["role"] for row in rows}
 
     with (
