@@ -117,6 +117,8 @@ def test_the_oplog_hides_the_password_of_an_external_shard(tmp_path):
 def test_a_router_refuses_users_whose_roles_it_cannot_refresh(tmp_path):
     with deployment("two shards", tmp_path / "data") as cluster, logged_in(cluster, "root") as root:
         root.x.c.insert_one({"_id": 1})
+        # The cached user must outlast the wait for the outage to be detected.
+        root.admin.command("setParameter", userCacheInvalidationIntervalSecs=600)
         (config,) = (row for row in cluster.processes() if row["role"] == "configsvr")
         cluster.signal(f"127.0.0.1:{config['port']}", signal.SIGSTOP)
         try:
