@@ -440,6 +440,7 @@ def test_the_order_of_projected_fields_needs_no_new_template(client):
     assert express_count(client) - before >= 6 * LEARN_EVERY
 
 
+@pytest.mark.parametrize("client", ["one process"], indirect=True)  # only a router has targets
 def test_repeated_requests_are_counted_by_their_target(client):
     def deletes():
         status = client.admin.command("serverStatus")
