@@ -27,6 +27,7 @@ from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
+from psdb_base.scheduling.pausing import pausable
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.context import CompileContext, Env
@@ -195,6 +196,7 @@ class WriteAttempt:
         env = {**env, META: candidate.get("meta", {})}
         return compile_sort(sort, context).key(candidate["document"], env)
 
+    @pausable
     async def check_projection(self, command: Document) -> None:
         """Raise the error, if any, of applying a `findAndModify`'s `fields` to the chosen document.
 
@@ -219,6 +221,7 @@ class WriteAttempt:
 
         await self._evaluated(context, project)
 
+    @pausable
     async def upsert(self, update: Document, options: Document) -> tuple[str, RoutingMetadata]:
         """Build the document of an upsert that matches nothing.
 
@@ -251,6 +254,7 @@ class WriteAttempt:
         if "u" in statement and self.selects_by_id:
             _compile(statement, self._open()[0])
 
+    @pausable
     async def _evaluated(self, context: CompileContext, work: Callable[[], Document]) -> Document:
         """Run `work`, on the script thread if it calls JavaScript."""
         engine = context.javascript

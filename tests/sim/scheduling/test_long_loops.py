@@ -39,6 +39,19 @@ CASES = {
         STORED,
     ],
     "findAndModify": [{"findAndModify": "c", "query": {"n": 30}, "update": SET}, STORED],
+    "projection of a removal": [
+        {"findAndModify": "c", "query": {"n": 30}, "remove": True, "fields": {"z": LOOP}},
+        {"insert": "c", "documents": [{"_id": 1, "z": RESULT}]},
+        STORED,
+    ],
+    "upsert without the shard key": [
+        {"delete": "c", "deletes": [{"q": {"_id": 1}, "limit": 1}]},
+        {
+            "update": "c",
+            "updates": [{"q": {"n": 30}, "u": [*SET, {"$set": {"_id": 1}}], "upsert": True}],
+        },
+        STORED,
+    ],
     "merge": [aggregate({"$merge": {"into": "c", "whenMatched": SET}}), STORED],
     "variable of a merge": [
         aggregate(
