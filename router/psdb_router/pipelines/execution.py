@@ -583,7 +583,6 @@ def target_shards(
     return shards_for(query, placement, {} if leading is None else leading.spec, body)
 
 
-@pausable
 async def open_pipeline(
     ports: RouterPorts,
     body: Document,
@@ -625,13 +624,24 @@ async def open_pipeline(
     merged = merge_streams([read(stream, ports) for stream in streams], split.sort, run.env)
     if join is not None:
         return join.run(_closing(merged, streams), run)
-    if split.merges_columns and any(stream.cursor_id for stream in streams) and has_numpy():
+    if split.merges_columns and await _repays_columns(streams):
         from psdb_query.columnar.stages.model import as_columns
 
         return columnar.pipeline.ColumnPipeline(split.merger).run(
             as_columns(_closing(merged, streams), run), run
         )
     return split.merger.run(_closing(merged, streams), run)
+
+
+@pausable
+async def _repays_columns(streams: list[ShardCursor]) -> bool:
+    """Return whether to merge as columns. The import of NumPy pauses, and can be interrupted."""
+    try:
+        return any(stream.cursor_id for stream in streams) and has_numpy()
+    except BaseException:
+        for stream in streams:
+            await stream.close()
+        raise
 
 
 def shard_command(body: Document, split: SplitPipeline, shape_hash: str | None) -> Document:
