@@ -28,7 +28,6 @@ class LogReader:
         self.witnessed_after: int | None = None
 
     @pausable
-    @pausable
     async def read(
         self, after_index: int, limit: int, bytes_max: float = math.inf
     ) -> list[LogEntry]:
