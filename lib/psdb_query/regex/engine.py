@@ -20,12 +20,12 @@ from psdb_query.regex.backtracking import longest_safe_text, without_outer_wildc
 from psdb_query.regex.syntax import expansion, literal_text, prefix_text, translate
 
 TIME_LIMIT_SECONDS: Final = 0.05
-"""The time limit for one match on a short string. It blocks the loop if it cannot pause."""
+"""The time limit for one match on a short string that cannot pause, and so blocks the loop."""
 TIME_LIMIT_MORE_SECONDS: Final = 1e-7
 """Added to the limit for each character of input, up to `TIME_LIMIT_LONGEST_SECONDS`."""
 TIME_LIMIT_LONGEST_SECONDS: Final = 0.2
 LONG_TEXT: Final = 500_000
-"""A longer string goes to the thread without a quick attempt, and has a longer time limit."""
+"""A longer string goes to the thread without a quick attempt."""
 _THREAD_SECONDS_PER_CHARACTER: Final = 1e-6
 _QUICK_SECONDS: Final = 0.002
 PATTERN_BYTES_MAX: Final = 32_764
@@ -286,9 +286,9 @@ def _compile_limited(pattern: str, options: str) -> Callable[[str, int], Match |
 def _limited(compiled: Any) -> Callable[[str, int], Match | None]:
     search = compiled.search
 
-    def on_thread(text: str, start: int, limit: float) -> Callable[[], Match | None] | None:
-        if len(text) > LONG_TEXT:
-            limit = TIME_LIMIT_LONGEST_SECONDS + len(text) * _THREAD_SECONDS_PER_CHARACTER
+    def on_thread(text: str, start: int) -> Callable[[], Match | None] | None:
+        # The limit is longer, because the time of the requests that run meanwhile counts too.
+        limit = TIME_LIMIT_LONGEST_SECONDS + len(text) * _THREAD_SECONDS_PER_CHARACTER
         return off_loop(lambda: search(text, start, timeout=limit, concurrent=True))
 
     def find(text: str, start: int) -> Match | None:
@@ -298,14 +298,14 @@ def _limited(compiled: Any) -> Callable[[str, int], Match | None]:
         pace(_LIMITED_STEPS, may_stop=True)
         found: Match | None
         try:
-            if not start and len(text) > LONG_TEXT and (result := on_thread(text, 0, limit)):
+            if not start and len(text) > LONG_TEXT and (result := on_thread(text, 0)):
                 return result()
             try:
                 # The timeout counts the CPU time of all threads. A quick match keeps the GIL, so
                 # that another thread's work cannot make it fail.
                 found = search(text, start, timeout=_QUICK_SECONDS, concurrent=False)
             except TimeoutError:
-                if result := on_thread(text, start, limit):
+                if result := on_thread(text, start):
                     return result()
                 # Release the GIL, so that the event loop keeps running if this is a worker thread.
                 found = search(text, start, timeout=limit, concurrent=True)

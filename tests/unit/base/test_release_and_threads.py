@@ -136,6 +136,25 @@ async def test_a_backtracking_search_fails_on_the_thread(monkeypatch: pytest.Mon
 
 
 @on_loop
+async def test_a_search_on_the_thread_outlasts_the_limit_of_the_loop(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The time of other requests counts against a search on the thread."""
+
+    def submit(work: Callable[[], Any]) -> asyncio.Future[Any]:
+        return asyncio.get_running_loop().run_in_executor(None, work)
+
+    @pausable
+    async def search() -> Any:
+        return compile_regex(r"(\w+\s?){1,3}.*\d.*!$").search("ab cd " * 50 + "!")
+
+    for name in ("_QUICK_SECONDS", "TIME_LIMIT_SECONDS", "TIME_LIMIT_MORE_SECONDS"):
+        monkeypatch.setattr(engine, name, 1e-9)
+    monkeypatch.setattr(Pause, "submit", submit)
+    assert await hosted(search()) is None
+
+
+@on_loop
 async def test_the_diff_of_many_new_fields_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 1000)
     new = {f"f{number}": 1 for number in range(9000)}
