@@ -41,7 +41,7 @@ def limited(max_steps: int) -> Iterator[None]:
 def counted(array: list[Any]) -> Iterable[Any]:
     """Iterate over an array, counting one step per element."""
     if len(array) <= CHUNK:
-        pace(len(array), may_stop=True)
+        pace(len(array), may_stop=True, allocates=True)
         return array
     return _count_in_chunks(array)
 
@@ -56,7 +56,7 @@ def counted_if_long(array: list[Any]) -> Iterable[Any]:
 
 def _count_in_chunks(array: list[Any]) -> Iterator[Any]:
     for start in range(0, len(array), CHUNK):
-        pace(CHUNK, may_stop=True)
+        pace(CHUNK, may_stop=True, allocates=True)
         yield from array[start : start + CHUNK]
 
 

@@ -34,7 +34,7 @@ from typing import Any, Final, TypeVar, cast
 from greenlet import getcurrent, greenlet
 
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.scheduling.scheduler import SLICE_SECONDS, Scheduler, Turn, running
+from psdb_base.scheduling.scheduler import SLICE_SECONDS, Permits, Scheduler, Turn, running
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -106,11 +106,12 @@ def declare_pure(module: str) -> None:
     _pure_modules.add(module)
 
 
-def pace(steps: int, *, may_stop: bool = False) -> None:
+def pace(steps: int, *, may_stop: bool = False, allocates: bool = False) -> None:
     """Count steps of work, and pause at the end of a slice if the callers allow it.
 
     With `may_stop`, an interruption is raised even where no pause is possible. That is for loops
-    whose length a client's expression decides.
+    whose length a client's expression decides. One that also `allocates` in proportion continues
+    with a permit of the scheduler, which it keeps until its request's next yield point or wait.
     """
     total = running.steps = running.steps + steps
     if total < PAUSE_STEPS and (total % _CLOCK_STEPS >= steps or not running.end):
@@ -123,6 +124,8 @@ def pace(steps: int, *, may_stop: bool = False) -> None:
         if may_pause(frame):
             if may_stop and (check := CHECK.get()) is not None:
                 check(min(total, PAUSE_STEPS))
+                if allocates:
+                    runner.wait_for_permit()
             _pause(runner, Scheduler.current().enqueue())
             return
         Pause.is_overdue = True
@@ -162,6 +165,8 @@ async def yield_point(documents: int | None = None) -> bool:
 
     Without a count, the caller has done a whole slice of steps.
     """
+    if type(runner := getcurrent()) is _Runner and runner.permit:
+        runner.release_permit()
     if not _is_slice_over(PAUSE_STEPS if documents is None else _steps_of(documents)):
         return False
     await next_turn()
@@ -330,9 +335,11 @@ class _Runner(greenlet):  # type: ignore[misc]
 
     Attributes:
         idle: The unused runners of this thread.
+        permit: That which the running step has requested, and its source.
     """
 
     idle: list[_Runner]
+    permit: tuple[Permits, asyncio.Future[None]] | None = None
 
     def run(self, *_: Any) -> None:
         outcome: list[Any] = []  # emptied by the receiver, so that an idle runner retains nothing
@@ -343,6 +350,20 @@ class _Runner(greenlet):  # type: ignore[misc]
             except BaseException as error:  # noqa: BLE001 -- raised again by `_host`
                 outcome += (None, error)
             del resume, argument
+            if self.permit:
+                self.release_permit()
+
+    def wait_for_permit(self) -> None:
+        if self.permit is None:
+            permits = Scheduler.current().permits
+            self.permit = permits, permits.request()
+        while not (granted := self.permit[1]).done():
+            _pause(self, granted)
+
+    def release_permit(self) -> None:
+        assert self.permit is not None
+        (permits, permit), self.permit = self.permit, None
+        permits.release(permit)
 
     def advance(self, message: object, steps: int, seconds: float) -> tuple[Any, float]:
         """Run until the next pause or wait. Return its reason, and the seconds left in the slice.

@@ -11,6 +11,9 @@ it ready. Long work waits in one queue, from which one entry at a time gets a tu
 An entry that has had its turn returns to the end of the queue, so all get equal time. Work that
 others wait for (`awaited`) overtakes the rest, or they would wait for the whole queue as well.
 
+Paused work keeps its intermediate results, so a queue of many array loops would need the sum of
+their memory. Such a loop therefore continues after a pause only with one of a few `Permits`.
+
 An event loop does not expose its ready callbacks. The scheduler runs in every iteration while its
 queue is not empty, and infers from the time since the previous one whether any have run.
 """
@@ -36,6 +39,8 @@ _OWED_SECONDS_MAX: Final = 0.02
 """The longest turn. It is reached only if an iteration of short work takes as long."""
 _OVERTAKES_MAX: Final = 3
 """The consecutive turns that awaited work takes from the head of the queue."""
+_PERMITS: Final = 8
+"""More than one, so that a single endless loop does not hold up the others."""
 
 _CLAIMS: Final[ContextVar[tuple[list[Callable[[], object]], ...]]] = ContextVar(
     "CLAIMS", default=()
@@ -85,6 +90,29 @@ class Turn(asyncio.Future[None]):
         return any(condition() for claim in self.claims for condition in claim)
 
 
+class Permits:
+    """A semaphore for synchronous code, which pauses until its future is done."""
+
+    def __init__(self) -> None:
+        self._queue: list[asyncio.Future[None]] = []
+        """The holders, followed by those that wait."""
+
+    def request(self) -> asyncio.Future[None]:
+        self._queue.append(permit := asyncio.Future[None]())
+        self._grant()
+        return permit
+
+    def release(self, permit: asyncio.Future[None]) -> None:
+        """Return a permit, or withdraw the request for it."""
+        self._queue.remove(permit)
+        with suppress(RuntimeError):  # an abandoned coroutine is closed after its event loop
+            self._grant()
+
+    def _grant(self) -> None:
+        if self._queue and not (last := self._queue[:_PERMITS][-1]).done():
+            last.set_result(None)
+
+
 class Scheduler:
     """The queue of long work of one event loop, or of one simulated machine.
 
@@ -106,6 +134,7 @@ class Scheduler:
         self._clock = clock
         self._context = Context() if context is None else context
         self._queue: deque[Turn] = deque()
+        self.permits = Permits()
         self._is_running = False
         self._looked_at = self._owed_seconds = 0.0
         self._idle_iterations = self._overtakes = 0

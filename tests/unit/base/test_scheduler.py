@@ -105,6 +105,39 @@ def test_finished_background_work_is_freed_without_a_collection(run):
         run(script)
 
 
+@pytest.mark.parametrize("cancelled", [0, 3, 15])
+def test_few_allocating_loops_continue_at_a_time_and_all_get_their_turn(run, cancelled):
+    async def script(machine):
+        inside, counts = set(), []
+
+        @pausable
+        async def batches(name):
+            CHECK.set(lambda _steps: None)
+            while True:
+                try:
+                    for step in range(30):
+                        machine.spend(name)
+                        pace(256, may_stop=True, allocates=True)
+                        if step > SLICE_SECONDS / UNIT:
+                            inside.add(name)
+                            counts.append(len(inside))
+                finally:
+                    inside.discard(name)
+                await yield_point(1)
+
+        for name in range(30):
+            machine.start(hosted(batches(name)))
+        await machine.run_for(100 * SLICE_SECONDS)
+        for task in machine.tasks[::2][:cancelled]:
+            task.cancel()
+        await machine.run_for(600 * SLICE_SECONDS)
+        assert max(counts) == 8
+        others = set(range(30)) - set(range(0, 2 * cancelled, 2))
+        assert min(machine.used[name] for name in others) > 10 * SLICE_SECONDS
+
+    run(script)
+
+
 @pytest.mark.parametrize("count", [1, 20])
 def test_the_steps_of_a_short_request_do_not_each_wait_for_a_slice(run, count):
     async def script(machine):

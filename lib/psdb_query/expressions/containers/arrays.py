@@ -173,7 +173,7 @@ def _compile_range(spec: Any, ctx: CompileContext) -> Expr:
                 f"$range would use too much memory ({size_bytes} bytes) and cannot spill to disk. "
                 f"Memory limit: {_RANGE_BYTES_MAX} bytes",
             )
-        pace(len(numbers), may_stop=True)
+        pace(len(numbers), may_stop=True, allocates=True)
         return list(numbers)
 
     return mark_slow(derive(evaluate, operands), ctx)
