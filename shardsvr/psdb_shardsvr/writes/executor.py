@@ -143,8 +143,10 @@ class StatementRun:
         kind = "update" if "u" in sources[0] else "delete"
         while True:
             if self._collections.is_backlogged():
+                is_multi = sources[0].get("multi") or sources[0].get("limit") == 0
                 await self._collections.throttle(
-                    f"{self._request.db}.{self._compiler.command.name}"
+                    f"{self._request.db}.{self._compiler.command.name}",
+                    is_single=len(sources) == 1 and not is_multi,
                 )
             at, has_stopped = len(results), False
             note = None if profile is None else profile(op, sources[at])

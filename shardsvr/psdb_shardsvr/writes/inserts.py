@@ -132,7 +132,7 @@ class InsertRun(Struct):
         collections, op, db = self.executor.collections, self.request.op, self.request.db
         uuid = self.request.args.get("collectionUUID")
         while True:
-            await self.executor.storage.engine.throttle(f"{db}.{self.name}")
+            await collections.throttle(f"{db}.{self.name}", is_single=len(raws) == 1)
             try:
                 collections.check_uuid(op, db, self.name, uuid)
                 if self.executor.storage.collection(db, self.name) is None:

@@ -132,7 +132,7 @@ class DocumentSelector:
                     done = await change(records[:count])
                     records = records[done:]
                 if records or not execution.done:
-                    await self._collections.throttle(collection.ns)
+                    await self._collections.throttle(collection.ns, is_single=False)
                     await op.yield_point()
 
         statement.scope.check()

@@ -86,6 +86,28 @@ async def test_a_hanging_checkpoint_stops_the_collection_that_outran_it_first(cl
 
 
 @scripted
+async def test_a_bulk_write_that_outruns_a_checkpoint_stops_no_single_write(cluster):
+    async def served(**command):
+        reply = await cluster.reply(DB, **command, maxTimeMS=1000)
+        return bool(reply["ok"]) and "writeErrors" not in reply
+
+    await fill(cluster)
+    schedule, disk_answers = cluster.primary(A).member.engine.schedule, asyncio.Event()
+    schedule._checkpoint, schedule._backlog_bytes_max = disk_answers.wait, 600_000
+    schedule.start()
+    documents = [{"k": 1, "t": "x" * 1000}] * 10
+    assert 15 <= sum([await served(insert="c", documents=documents) for _ in range(25)]) <= 21
+    query = {"k": 1}
+    assert not await served(update="c", updates=[{"q": query, "u": [], "multi": True}])
+    assert not await served(delete="c", deletes=[{"q": query, "limit": 0}])
+    assert await served(insert="c", documents=[query])
+    assert await served(update="c", updates=[{"q": query, "u": {"$inc": {"n": 1}}}])
+    assert await served(findAndModify="c", query=query, remove=True)
+    assert await served(delete="c", deletes=[{"q": query, "limit": 1}])
+    disk_answers.set()
+
+
+@scripted
 async def test_open_transactions_share_the_limit(cluster):
     def session(number):
         lsid = {"id": Binary(bytes([number]) * 16, 4)}

@@ -22,7 +22,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     """Update or remove one document, and return its old version or, with `new`, its new one."""
     args, name, executor = request.args, name_of(request), request.node.statements
     if executor.collections.is_backlogged():
-        await executor.collections.throttle(f"{request.db}.{name}")
+        await executor.collections.throttle(f"{request.db}.{name}", is_single=True)
     request.node.operations.counters.used("findAndModify", update_features(args, "update"))
     compiler = executor.compiler(request, name)
     statement = compiler.find_and_modify(*executor.open(request, name), args)
