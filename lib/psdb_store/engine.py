@@ -38,7 +38,7 @@ from psdb_store.damaged_member import without_data
 from psdb_store.errors import DiskFullError, StorageDamagedError, disk_failure, in_use, is_disk_full
 from psdb_store.files import derived
 from psdb_store.files.checkpoint import Checkpointer
-from psdb_store.files.checkpoint_schedule import CheckpointSchedule, WriteStream
+from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.durable import make_durable_dirs
 from psdb_store.files.file_writer import FileSpace
 from psdb_store.files.inventory import LOCK_NAME
@@ -536,24 +536,24 @@ class Engine:
         """Whether `throttle` has waited in vain for a commit, and none has followed."""
         return self.commit_index == self._stalled_index
 
-    def is_backlogged(self, stream: WriteStream | None = None) -> bool:
+    def is_backlogged(self, ns: str | None = None, *, is_single: bool = False) -> bool:
         """Return whether writes must `throttle`, because too much is unsaved or uncommitted."""
         size = self.versions.tail_bytes
         return (
             size > self._backlog_bytes
             and (size > self.options.stalled_backlog_bytes or not self.is_stalled)
-        ) or self.schedule.delays(stream)
+        ) or self.schedule.delays(ns, is_single=is_single)
 
-    async def throttle(self, stream: WriteStream | None = None) -> None:
+    async def throttle(self, ns: str | None = None, *, is_single: bool = False) -> None:
         """Wait while the uncommitted or the unsaved data exceeds its bound.
 
         The wait precedes each write unit, because the size of a request does not bound its entries:
         one `updateMany` or migration can rewrite a collection. A client's write names its
-        stream; see `CheckpointSchedule.delays`.
+        collection; see `CheckpointSchedule.delays`.
         """
         self.record_cache.budget.update()  # unsaved records displace cached ones
-        while self.is_backlogged(stream):
-            if self.schedule.delays(stream):
+        while self.is_backlogged(ns, is_single=is_single):
+            if self.schedule.delays(ns, is_single=is_single):
                 await self.schedule.caught_up()
             elif self.versions.tail_bytes > self.options.stalled_backlog_bytes:
                 await self.committed(self.versions.tail[0].index)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from psdb_base.scheduling.scheduler import awaited
 from psdb_store.options import StoreOptions
@@ -16,13 +16,6 @@ _UNSAVED_SHARE: Final = 16
 """A divisor of the cache size."""
 _BYTES_PER_LOG_BYTE: Final = 3
 _PAUSE_SECONDS_MAX: Final = 1.0
-
-
-class WriteStream(NamedTuple):
-    """The clients' writes to a collection: either those of a single document, or the others."""
-
-    ns: str
-    is_single: bool = False
 
 
 class CheckpointSchedule:
@@ -42,7 +35,7 @@ class CheckpointSchedule:
         )
         self._superseded_bytes = self._retry_bytes = self.saving_bytes = 0
         self._backlog_bytes_max = max(options.cache_bytes // 4, 4 * self._log_bytes_max)
-        self._written: dict[WriteStream, int] = {}  # the part of `unsaved_bytes` of each
+        self._written: dict[str, int] = {}  # the part of `unsaved_bytes` of each collection
         self._seconds = options.checkpoint_seconds
         self._checkpoint: Callable[[], Coroutine[Any, Any, None]] | None = None
         self._running: asyncio.Task[None] | None = None
@@ -62,22 +55,23 @@ class CheckpointSchedule:
         is_saving = self._running is not None and not self._is_waiting
         return is_saving and self.unsaved_bytes > self._backlog_bytes_max
 
-    def delays(self, stream: WriteStream | None) -> bool:
-        """Return whether a write must wait. None stands for the server's own bulk work.
+    def delays(self, ns: str | None, *, is_single: bool = False) -> bool:
+        """Return whether a write to a collection must wait. None stands for bulk work.
 
-        A stream that is not the cause of the backlog may use a reserve of the same size, for as
-        long as its own changes are smaller than what is left of that. An `updateMany` therefore
-        stops neither other collections, nor the small writes to its own.
+        A collection that is not the cause of the backlog may use a reserve of the same size, for as
+        long as its own changes are smaller than what is left of that. The first quarter of the
+        reserve is open to every write of a single document, so that an `updateMany` does not stop
+        the small writes to its own collection.
         """
-        if not self.is_behind:
-            return False
         left = 2 * self._backlog_bytes_max - self.unsaved_bytes
-        return stream is None or self._written.get(stream, 0) >= left
+        if not self.is_behind or (is_single and left > self._backlog_bytes_max * 3 // 4):
+            return False
+        return ns is None or self._written.get(ns, 0) >= left
 
-    def note_write(self, stream: WriteStream, log_bytes: int, superseded_bytes: int) -> None:
-        """Attribute an entry of this member's own to a stream."""
+    def note_write(self, ns: str, log_bytes: int, superseded_bytes: int) -> None:
+        """Attribute an entry of this member's own to a collection."""
         size = _BYTES_PER_LOG_BYTE * log_bytes + superseded_bytes
-        self._written[stream] = self._written.get(stream, 0) + size
+        self._written[ns] = self._written.get(ns, 0) + size
 
     def note_entry(self, size_bytes: int) -> None:
         """Account for a log entry whose changes are now in memory."""

@@ -14,7 +14,7 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.errors import DiskFullError, StorageDamagedError
-from psdb_store.files.checkpoint_schedule import CheckpointSchedule, WriteStream
+from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.log.commands import CURRENT_COMMAND
 from psdb_store.log.entry import LogEntry, SessionPart, entry_fields
 from psdb_store.log.journal import Journal
@@ -109,8 +109,7 @@ class LogWriter:
             if old is not None:
                 held += len(old.raw)
         if applied:  # the effects of a line that is not yet sealed count as held
-            stream = WriteStream(applied[0][0].ns, is_single=len(applied) == 1)
-            self._schedule.note_write(stream, len(entry.line) + entry.held_bytes, held)
+            self._schedule.note_write(applied[0][0].ns, len(entry.line) + entry.held_bytes, held)
         if session is not None:
             runs, images = session.runs, session.images
             if images is not None:

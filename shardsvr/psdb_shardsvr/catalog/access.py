@@ -38,7 +38,6 @@ from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.catalog_changes import Precondition
-from psdb_store.files.checkpoint_schedule import WriteStream
 from psdb_store.records.collection import Collection
 from psdb_store.records.states import Committed, State
 from psdb_store.transactions.transaction import Transaction
@@ -80,9 +79,9 @@ class CollectionAccess:
     def is_backlogged(self) -> bool:
         return self._storage.engine.is_backlogged()
 
-    async def throttle(self, ns: str, *, is_single: bool) -> None:
+    async def throttle(self, ns: str, *, is_single: bool = False) -> None:
         """Apply backpressure before a write unit; see `Engine.throttle`."""
-        await self._storage.engine.throttle(WriteStream(ns, is_single))
+        await self._storage.engine.throttle(ns, is_single=is_single)
 
     def check_granted(self, op: Operation, db: str, name: str, access: Access) -> None:
         """Raise Unauthorized (13) unless the grants of the operation cover a collection.

@@ -132,7 +132,7 @@ class DocumentSelector:
                     done = await change(records[:count])
                     records = records[done:]
                 if records or not execution.done:
-                    await self._collections.throttle(collection.ns, is_single=False)
+                    await self._collections.throttle(collection.ns)
                     await op.yield_point()
 
         statement.scope.check()
@@ -153,6 +153,7 @@ class DocumentSelector:
         while records:
             count = units.fitting([len(record.raw) for record in records])
             if records := records[await change(records[:count]) :]:
+                await self._collections.throttle(collection.ns)
                 await request.op.yield_point()
                 await self.resume(request, collection, statement)
                 records = _still_matching(state, statement.matches, records)

@@ -77,10 +77,10 @@ async def test_a_hanging_checkpoint_stops_the_collection_that_outran_it_first(cl
     schedule, disk_answers = cluster.primary(A).member.engine.schedule, asyncio.Event()
     schedule._checkpoint, schedule._backlog_bytes_max = disk_answers.wait, 600_000
     schedule.start()
-    assert 15 <= await accepted("c") <= 21
+    assert 22 <= await accepted("c") <= 26  # the bound, and a quarter of the reserve
     assert await served(**INCREMENT | {"update": "other"})
     assert await served(findAndModify="other", remove=True)
-    assert 8 <= await accepted("other") <= 11
+    assert 6 <= await accepted("other") <= 8  # half of what is left
     disk_answers.set()
     assert await served(**INCREMENT)
 
@@ -104,6 +104,52 @@ async def test_a_bulk_write_that_outruns_a_checkpoint_stops_no_single_write(clus
     assert await served(update="c", updates=[{"q": query, "u": {"$inc": {"n": 1}}}])
     assert await served(findAndModify="c", query=query, remove=True)
     assert await served(delete="c", deletes=[{"q": query, "limit": 1}])
+    disk_answers.set()
+
+
+@pytest.mark.parametrize("kind", ["load", "lookup", "one match", "transactions", "capped"])
+@scripted
+async def test_the_writes_that_outran_a_checkpoint_leave_the_reserve_to_others(cluster, kind):
+    async def served(db=DB, **command):
+        reply = await cluster.reply(db, **command, maxTimeMS=1000)
+        return bool(reply["ok"]) and "writeErrors" not in reply
+
+    async def write(number):
+        document = {"k": 1, "t": str(number % 10) * 300_000}
+        if kind == "load":  # each large document has a log entry of its own
+            return await served(insert="hot", documents=[document] * 4)
+        if kind in ("lookup", "one match"):
+            change = {"$inc": {"n": 1}} if kind == "lookup" else {"$set": document}
+            update = {"q": {"_id": {"$gte": 0}}, "u": change, "multi": True}
+            return await served(update="hot", updates=[update])
+        if kind == "capped":  # the entry also deletes a document
+            return await served(insert="hot", documents=[document])
+        fields = {"lsid": cluster.inner.lsid, "txnNumber": Int64(99 + number), "autocommit": False}
+        return (
+            await served(insert="hot", documents=[document], startTransaction=True, **fields)
+            and await served(insert="hot", documents=[{}], **fields)
+            and await served("admin", commitTransaction=1, **fields)
+        )
+
+    await fill(cluster)
+    capped = {"capped": True, "size": 400_000} if kind == "capped" else {}
+    await cluster.data(create="hot", **capped)
+    for number in range(60 if kind == "lookup" else 1):
+        await cluster.data(insert="hot", documents=[{"_id": number, "t": "x" * 300_000}])
+    await cluster.data(insert="other", documents=[{}])
+    if kind == "lookup":  # only a cached plan finds all matches at once
+        assert await write(0)
+    schedule, disk_answers = cluster.primary(A).member.engine.schedule, asyncio.Event()
+    await schedule.finish()
+    schedule._checkpoint, schedule._backlog_bytes_max = disk_answers.wait, 6_000_000
+    schedule.start()
+    for number in range(20):
+        if not await write(number):
+            break
+    assert schedule.is_behind
+    assert await served(insert="other", documents=[{}])
+    if kind in ("load", "lookup"):
+        assert await served(insert="hot", documents=[{}])
     disk_answers.set()
 
 
