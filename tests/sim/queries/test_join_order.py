@@ -121,6 +121,17 @@ def test_a_read_by_a_later_field_of_the_queries_index_replaces_many_small_querie
     assert cost["uses", "fullRead"]
 
 
+def test_the_sort_of_a_view_does_not_justify_a_wide_read_of_its_index(run):
+    documents = [
+        {"_id": n, "user": n % 600, "at": n, "kind": n % 97, "rank": -n} for n in range(3000)
+    ]
+    view = [{"$match": {"kind": 3, "rank": {"$lt": 0}}}, {"$sort": {"rank": 1}}]
+    steps = load(NEWEST, {"key": {"rank": 1}, "name": "rank"}, view=view, documents=documents)
+    found, cost = run(*steps, join(**BY_USER, pipeline=[]))
+    assert ids(found) == {u: [n for n in range(u, 3000, 600) if n % 97 == 3] for u in range(USERS)}
+    assert cost["documents"] < 1000
+
+
 @pytest.mark.parametrize(
     ("condition", "rest"),
     [

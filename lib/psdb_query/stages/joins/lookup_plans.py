@@ -135,6 +135,8 @@ class Join:
         """The leading stages of the sub-pipeline that a full read applies."""
         self._order = MatchOrder({})
         """The order of the index whose queries a full read replaces."""
+        self._indexed: set[str] = set()
+        """The stored paths in that index, if the queries are equalities."""
         self._reading: Reading | None = None
         """The stages and the plan of the full read, once the join has attempted it."""
         self._entries: int | None = None
@@ -269,7 +271,7 @@ class Join:
             # The first attempt decides, because a source counts an abandoned read as a query.
             if self._reading is None:
                 self._reading = await self._plan_full_read(reader, equated)
-            if not await self._is_worth_reading(self._reading, reader, equated):
+            if not await self._is_worth_reading(self._reading, reader):
                 return None
             if self._order.precedes_stages:
                 return await self._attempt_stored_read(self._reading.pipeline, reader)
@@ -291,14 +293,15 @@ class Join:
             prefix = compile_slice(self._stage, self._prefix)
             read = Reading(whole, await self.foreign.order_of_plan(prefix, self._run))
         self._order = match_order(queries, read, reader, equated)
+        self._indexed = {equated, *queries.varying()} if equated else set()
         return read
 
-    async def _is_worth_reading(self, read: Reading, reader: Pipeline, equated: str) -> bool:
+    async def _is_worth_reading(self, read: Reading, reader: Pipeline) -> bool:
         """Require of a read that gains little from columns that it spares documents."""
         order, work = self._order, self._full_read
         has_costly_stages = order.precedes_stages and not is_cheap_on_documents(read.pipeline)
         must_spare = order.has_record_ids or has_costly_stages
-        has_other_fields = read.varying().keys() - ({equated, *order.sort} if equated else set())
+        has_other_fields = read.varying().keys() - self._indexed
         if not (must_spare or has_other_fields) or own_sort(read.pipeline, reader):
             return True
         if work.spares_documents(None):
