@@ -35,7 +35,7 @@ def numpy_problem() -> str | None:
     if _lacks_instructions():
         return "its build needs instructions that this CPU lacks"
     try:
-        (off_loop(_import) or _import)()
+        (off_loop("import", _import) or _import)()
     except (ImportError, RuntimeError) as error:
         return " ".join(str(error).split())
     return None

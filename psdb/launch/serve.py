@@ -248,7 +248,7 @@ async def _serve(
     sys.setswitchinterval(scheduler.SLICE_SECONDS / 8)
     (await scheduler.use_clock(time.perf_counter)).after_turn = collector.after_turn
     LargeDocuments.building = collector.freezing
-    Pause.submit = partial(world.disk.submit, "long calls")
+    Pause.submit = world.disk.submit
     try:
         with _reporting(options, log, "starting", world.disk):
             await _start(servers, options)

@@ -84,10 +84,10 @@ class Pause:
     Attributes:
         is_overdue: The running request has missed a pause, so its next yield point should yield.
         count: The pauses so far. If a call leaves it unchanged, no other request ran meanwhile.
-        submit: Runs a function on the thread of `off_loop`. Only a server process has one.
+        submit: Runs a function on a named thread, for `off_loop`. Only a server process has one.
     """
 
-    submit: Callable[[Callable[[], Any]], Awaitable[Any]] | None = None
+    submit: Callable[[str, Callable[[], Any]], Awaitable[Any]] | None = None
     is_overdue = False
     count = 0
 
@@ -231,17 +231,18 @@ def repetition(number: int) -> Iterator[None]:
             running.end, running.steps = end, max(0, running.steps)
 
 
-def off_loop(work: Callable[[], T]) -> Callable[[], T] | None:
+def off_loop(thread: str, work: Callable[[], T]) -> Callable[[], T] | None:
     """Pause while a thread runs one long call that releases or shares the interpreter lock.
 
     Return a function that gives the call's result or raises its error, or None if the callers allow
     no pause or there is no thread. This is not a general way to yield: it is reserved for regular
     expressions, the hash of a large log entry and the import of NumPy, which cannot be divided.
+    Each names its own thread, so that replication does not wait behind the searches of clients.
     """
     runner, submit = getcurrent(), Pause.submit
     if submit is None or type(runner) is not _Runner or not may_pause(sys._getframe()):  # noqa: SLF001
         return None
-    future = asyncio.ensure_future(submit(work))
+    future = asyncio.ensure_future(submit(thread, work))
     try:
         while not future.done():
             _pause(runner, future)

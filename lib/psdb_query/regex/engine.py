@@ -289,7 +289,7 @@ def _limited(compiled: Any) -> Callable[[str, int], Match | None]:
     def on_thread(text: str, start: int) -> Callable[[], Match | None] | None:
         # The limit is longer, because the time of the requests that run meanwhile counts too.
         limit = TIME_LIMIT_LONGEST_SECONDS + len(text) * _THREAD_SECONDS_PER_CHARACTER
-        return off_loop(lambda: search(text, start, timeout=limit, concurrent=True))
+        return off_loop("regex", lambda: search(text, start, timeout=limit, concurrent=True))
 
     def find(text: str, start: int) -> Match | None:
         limit = TIME_LIMIT_SECONDS + len(text) * TIME_LIMIT_MORE_SECONDS

@@ -187,7 +187,7 @@ class Applier:
 
         body, changes = parse_in_slices(line), None
         hashing = partial(line_hash, line)
-        digest = (off_loop(hashing) or hashing)()
+        digest = (off_loop("hash", hashing) or hashing)()
         if body["kind"] in ("write", "prepare", "commit") and not self._prepared.has_computed(body):
             with suppress(MongoError):  # applying the entry reports the error
                 changes = changes_of(self._catalog, body["effects"], check)

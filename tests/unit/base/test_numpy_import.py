@@ -38,7 +38,7 @@ async def request():
     return has_numpy()
 
 async def main():
-    Pause.submit = asyncio.to_thread
+    Pause.submit = lambda _thread, work: asyncio.to_thread(work)
     paused = [asyncio.create_task(hosted(request())) for _ in range(2)]
     await asyncio.sleep(0)
     print(Pause.count, has_numpy(), *await asyncio.gather(*paused), "MKL_NUM_THREADS" in os.environ)

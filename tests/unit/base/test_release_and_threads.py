@@ -80,7 +80,7 @@ async def test_a_long_string_is_searched_on_a_thread(
 ) -> None:
     submitted: list[tuple[Callable[[], Any], asyncio.Future[Any]]] = []
 
-    def submit(work: Callable[[], Any]) -> asyncio.Future[Any]:
+    def submit(_thread: str, work: Callable[[], Any]) -> asyncio.Future[Any]:
         submitted.append((work, asyncio.get_running_loop().create_future()))
         return submitted[-1][1]
 
@@ -121,7 +121,7 @@ async def test_the_operands_of_a_folded_array_are_retained() -> None:
 async def test_a_backtracking_search_fails_on_the_thread(monkeypatch: pytest.MonkeyPatch) -> None:
     submitted: list[Callable[[], Any]] = []
 
-    def submit(work: Callable[[], Any]) -> asyncio.Future[Any]:
+    def submit(_thread: str, work: Callable[[], Any]) -> asyncio.Future[Any]:
         submitted.append(work)
         return asyncio.get_running_loop().run_in_executor(None, work)
 
@@ -141,7 +141,7 @@ async def test_a_search_on_the_thread_outlasts_the_limit_of_the_loop(
 ) -> None:
     """The time of other requests counts against a search on the thread."""
 
-    def submit(work: Callable[[], Any]) -> asyncio.Future[Any]:
+    def submit(_thread: str, work: Callable[[], Any]) -> asyncio.Future[Any]:
         return asyncio.get_running_loop().run_in_executor(None, work)
 
     @pausable

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Any
 
@@ -11,6 +12,8 @@ import pytest
 
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import Pause, hosted, pausable
+from psdb_query.regex import engine as regex
 from psdb_store.engine import Engine
 from psdb_store.log import entry, lines, log_writer, segment_reader
 from psdb_store.records.collection import Collection
@@ -82,6 +85,36 @@ def test_the_event_loop_checksums_no_long_line(monkeypatch: pytest.MonkeyPatch) 
         await leader.journal.verify_chain()
 
     run(main, SimDisk())
+
+
+def test_the_hash_of_an_entry_does_not_queue_behind_a_regular_expression(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    threads: list[str] = []
+
+    async def submit(thread: str, work: Callable[[], Any]) -> Any:
+        threads.append(thread)
+        return work()
+
+    @pausable
+    async def search() -> None:
+        regex.compile_regex(r"\w+\d+x").search("ab " * 100 + "c1x")
+
+    async def main(world: World) -> None:
+        leader = await open_engine(world)
+        c = await leader.create_collection("d", "c", {})
+        follower = await open_engine(msgspec.structs.replace(world, disk=SimDisk()), alone=False)
+        await leader.committed(append(leader, c, LONG))
+        *earlier, last = await leader.journal.read(0, 100, leader.log_end)
+        follower.raft_log.receive(earlier)
+        follower.raft_log.advance_commit(leader.log_end - 1)
+        follower.raft_log.receive([last])
+        monkeypatch.setattr(Pause, "submit", submit)
+        await asyncio.gather(hosted(search()), follower.state.applier.precompute(100))
+
+    monkeypatch.setattr(regex, "LONG_TEXT", 100)
+    run(main, SimDisk())
+    assert len(threads) == len(set(threads)) == 2
 
 
 @pytest.mark.parametrize("ending", ["checkpoint", "close"])
