@@ -23,7 +23,7 @@ from psdb_query.columnar.column import (
     OTHER,
     Column,
 )
-from psdb_query.columnar.fallback import require
+from psdb_query.columnar.fallback import count_kernel, require
 from psdb_query.columnar.nested import arrays
 from psdb_query.columnar.ordering import sort_keys
 from psdb_query.columnar.segments import Floats, Ints, Mask, offsets_of, owners_of, ranges
@@ -172,7 +172,9 @@ def _arrays_of(values: Column, starts: Ints, ends: Ints) -> Column:
     """Return each row's range of values as an array."""
     lengths = ends - starts
     require(lengths.sum() <= ELEMENTS_MAX)
-    return arrays(lengths, values.take(ranges(starts, lengths)))
+    count_kernel(len(starts))
+    count_kernel(len(rows := ranges(starts, lengths)))
+    return arrays(lengths, values.take(rows))
 
 
 def _within(windows: Windows, is_kept: Mask) -> tuple[Ints, Ints]:
