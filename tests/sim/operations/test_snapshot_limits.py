@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 import pytest
 from bson.binary import Binary
@@ -60,11 +61,14 @@ async def test_a_transaction_that_exceeds_the_limit_is_aborted(cluster, write):
     assert (await cluster.data(find="c", sort={"k": 1}))["cursor"] == before["cursor"]
 
 
+async def is_served(cluster, db=DB, **command):
+    reply = await cluster.reply(db, **command, maxTimeMS=1000)
+    return bool(reply["ok"]) and "writeErrors" not in reply
+
+
 @scripted
 async def test_a_hanging_checkpoint_stops_the_collection_that_outran_it_first(cluster):
-    async def served(**command):
-        reply = await cluster.reply(DB, **command, maxTimeMS=1000)
-        return bool(reply["ok"]) and "writeErrors" not in reply
+    served = partial(is_served, cluster)
 
     async def accepted(name):
         count = 0
@@ -87,9 +91,7 @@ async def test_a_hanging_checkpoint_stops_the_collection_that_outran_it_first(cl
 
 @scripted
 async def test_a_bulk_write_that_outruns_a_checkpoint_stops_no_single_write(cluster):
-    async def served(**command):
-        reply = await cluster.reply(DB, **command, maxTimeMS=1000)
-        return bool(reply["ok"]) and "writeErrors" not in reply
+    served = partial(is_served, cluster)
 
     await fill(cluster)
     schedule, disk_answers = cluster.primary(A).member.engine.schedule, asyncio.Event()
@@ -110,9 +112,7 @@ async def test_a_bulk_write_that_outruns_a_checkpoint_stops_no_single_write(clus
 @pytest.mark.parametrize("kind", ["load", "lookup", "one match", "transactions", "capped"])
 @scripted
 async def test_the_writes_that_outran_a_checkpoint_leave_the_reserve_to_others(cluster, kind):
-    async def served(db=DB, **command):
-        reply = await cluster.reply(db, **command, maxTimeMS=1000)
-        return bool(reply["ok"]) and "writeErrors" not in reply
+    served = partial(is_served, cluster)
 
     async def write(number):
         document = {"k": 1, "t": str(number % 10) * 300_000}
