@@ -37,7 +37,7 @@ exports.MISSING = {
     default diffieHellman generateKey generateKeyPair generateKeyPairSync generateKeySync
     generatePrime generatePrimeSync getCipherInfo getCiphers getCurves getDiffieHellman getFips
     getHashes hash hkdf hkdfSync pbkdf2 pbkdf2Sync privateDecrypt privateEncrypt publicDecrypt
-    publicEncrypt randomBytes randomFill randomFillSync randomInt scrypt scryptSync secureHeapUsed
+    publicEncrypt randomFill randomFillSync randomInt scrypt scryptSync secureHeapUsed
     setEngine setFips sign subtle timingSafeEqual verify webcrypto`,
   cursor: `addOption disableBlockWarnings help maxAwaitTimeMS oplogReplay tailable`,
   db: `commandHelp createEncryptedCollection getLastError getLastErrorObj getLogComponents

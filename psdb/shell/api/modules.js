@@ -1,16 +1,25 @@
 // `require`, and the small part of `crypto` that libraries need for random values.
 
 const host = require("host");
+const { Buffer } = require("buffers");
 const { namedError } = require("errors");
 const { NODE_MODULES } = require("missing");
 const { refusingMissing, unsupported } = require("refusals");
 const { UUID } = require("types");
 
+function getRandomValues(array) {
+  const bytes = new Uint8Array(array.buffer, array.byteOffset, array.byteLength);
+  bytes.setFromHex(host.call("random_hex", { size: bytes.length }));
+  return array;
+}
+
 const crypto = refusingMissing("crypto", {
-  getRandomValues(array) {
-    const bytes = new Uint8Array(array.buffer, array.byteOffset, array.byteLength);
-    bytes.setFromHex(host.call("random_hex", { size: bytes.length }));
-    return array;
+  getRandomValues,
+  randomBytes(size, callback) {
+    if (callback !== undefined) throw unsupported("a callback of crypto.randomBytes()");
+    if (typeof size !== "number") throw new TypeError("The size must be a number");
+    if (!(size >= 0 && size < 2 ** 31)) throw new RangeError(`The size ${size} is out of range`);
+    return getRandomValues(new Buffer(size));
   },
   randomUUID: () => String(new UUID()),
 });

@@ -220,6 +220,13 @@ VALUES = {
     "globalThis.TextEncoder ??= 5; TextEncoder": 5,
     "[typeof db.c.save, typeof (Buffer), (() => 1).help]": ["object", "undefined", None],
     "[crypto.randomUUID().length, crypto.getRandomValues(new Int8Array(32)).some(n => n)]": [36, 1],
+    "typeof crypto === 'object' ? crypto.randomBytes(16).toString('hex').length : 0": 32,
+    "[crypto.randomBytes(32).some(n => n), crypto.randomBytes(2.7).length]": [True, 2],
+    """[-1, NaN, 2 ** 31, '3'].map(n => {
+    try { crypto.randomBytes(n) } catch (e) { return e.name } })""": [
+        *["RangeError"] * 3,
+        "TypeError",
+    ],
 }
 
 
