@@ -1,9 +1,10 @@
 """DDL operations on the primary: create, drop, rename and modify collections and indexes.
 
 Operations run one at a time. Each waits for the transactions that use its namespaces, and keeps new
-transactions out meanwhile. It then marks the affected collections as busy, which blocks writers,
-appends its log entry and waits for the commit. The entry's `on_commit` callback applies the change
-and unblocks the writers. That happens in log order, even if the caller has stopped waiting.
+transactions out meanwhile. It also waits for work that blocks their writers, such as a copy. It
+then marks the affected collections as busy, which blocks writers, appends its log entry and waits
+for the commit. The entry's `on_commit` callback applies the change and unblocks the writers. That
+happens in log order, even if the caller has stopped waiting.
 """
 
 from __future__ import annotations
@@ -58,6 +59,8 @@ TargetCheck: TypeAlias = Callable[[Collection | None], None]
 """Raises unless a rename may replace this target. Nothing can change it between the two."""
 Precondition: TypeAlias = Callable[[], None] | None
 """Raises unless the rest of the catalog allows a change. It runs under the change's lock."""
+Block: TypeAlias = asyncio.Event | None
+"""The value of `Collection.busy` while the caller itself blocks a collection's writers."""
 WaitContext: TypeAlias = Callable[[], AbstractContextManager[None]]
 """Creates a context manager that is entered while an operation is blocked."""
 
@@ -170,24 +173,36 @@ class CatalogChanges:
         return index
 
     @asynccontextmanager
-    async def _exclusive(self, *names: str) -> AsyncIterator[None]:
-        """Acquire the lock once no transaction uses any of these collections or databases.
+    async def _exclusive(self, *names: str, held: Block = None) -> AsyncIterator[None]:
+        """Acquire the lock once these collections or databases are neither in use nor busy.
 
-        The lock is not held during the wait, because a transaction that creates collections needs
-        it to commit.
+        A change would otherwise end another's `blocking_writes` early. The lock is not held during
+        the wait, because a transaction or a copy that creates collections needs it to finish.
         """
         transactions = self._transactions
         with transactions.block_new_use(names):
             while True:
                 await transactions.wait_until_unused(names)
                 await self.lock.acquire()
-                if transactions.using(names) is None:
+                block = next((one for one in self._blocks(names) if one is not held), None)
+                if block is None and transactions.using(names) is None:
                     break
                 self.lock.release()
+                if block is not None:
+                    with transactions.cancelable_wait():
+                        await block.wait()
             try:
                 yield
             finally:
                 self.lock.release()
+
+    def _blocks(self, names: Sequence[str]) -> Iterator[asyncio.Event]:
+        """Yield what makes these collections, or those of these databases, busy."""
+        for db, _, name in (one.partition(".") for one in names):
+            collections = self._catalog.by_name.get(db, {})
+            for c in [collections.get(name)] if name else collections.values():
+                if c is not None and c.busy is not None:
+                    yield c.busy
 
     def _exclusive_for(self, ns: str, *specs: Document) -> AbstractAsyncContextManager[None]:
         """Like `_exclusive`, for a change of indexes with these specifications.
@@ -295,13 +310,14 @@ class CatalogChanges:
         by: str = "",
         check: TargetCheck | None = None,
         uuid: bytes | None = None,
+        held: Block = None,
     ) -> None:
         """Rename a collection. In another database it gets a new UUID, by default a random one.
 
         Raises NamespaceExists (48) if the target exists and may not be dropped.
         """
         check_new_namespace(to_db, to_name)
-        async with self._exclusive(ns, f"{to_db}.{to_name}"):
+        async with self._exclusive(ns, f"{to_db}.{to_name}", held=held):
             self._check(c, ns)
             target = self._catalog.by_name.get(to_db, {}).get(to_name)
             if check is not None:

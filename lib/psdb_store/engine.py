@@ -32,7 +32,7 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_store import catalog_changes, statistics
 from psdb_store.blocks.upkeep import BlockUpkeep
 from psdb_store.blocks.verification import Verifier
-from psdb_store.catalog_changes import Change, Precondition, TargetCheck
+from psdb_store.catalog_changes import Block, Change, Precondition, TargetCheck
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.damaged_member import without_data
 from psdb_store.errors import DiskFullError, StorageDamagedError, disk_failure, in_use, is_disk_full
@@ -442,12 +442,13 @@ class Engine:
         by: str = "",
         check: TargetCheck | None = None,
         uuid: bytes | None = None,
+        held: Block = None,
     ) -> Change:
         """Rename a collection.
 
         Raises NamespaceExists (48) if the target exists and `drop_target` is not set.
         """
-        return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by, check, uuid)
+        return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by, check, uuid, held)
 
     def set_options(
         self,

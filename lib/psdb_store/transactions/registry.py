@@ -24,8 +24,8 @@ class OpenTransactions:
     """The open transactions of an engine, oldest first.
 
     Attributes:
-        waiting: The tasks whose catalog changes are waiting for transactions to end. They have
-            changed nothing yet.
+        waiting: The tasks whose catalog changes wait for a transaction or a busy collection. They
+            have changed nothing yet.
     """
 
     def __init__(self, writer: LogWriter, state: StateMachine, creator: CollectionCreator) -> None:
@@ -113,11 +113,17 @@ class OpenTransactions:
 
     async def wait_until_unused(self, names: Sequence[str]) -> None:
         """Wait until no transaction uses any of these collections or databases."""
+        with self.cancelable_wait():
+            while (transaction := self.using(names)) is not None:
+                await transaction.ended.wait()
+
+    @contextmanager
+    def cancelable_wait(self) -> Iterator[None]:
+        """List the current task in `waiting`."""
         task = asyncio.current_task()
         self.waiting[task] = None
         try:
-            while (transaction := self.using(names)) is not None:
-                await transaction.ended.wait()
+            yield
         finally:
             del self.waiting[task]
 

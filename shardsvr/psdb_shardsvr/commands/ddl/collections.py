@@ -42,6 +42,7 @@ from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.out import still_defined_as
 from psdb_store.catalog_changes import Precondition
+from psdb_store.errors import CollectionReplacedError
 from psdb_store.records.collection import Collection
 from psdb_store.statistics import storage_size
 
@@ -174,6 +175,7 @@ def _collation(options: Document) -> Document | None:
     return None if found is None or found.get("locale") == "simple" else found
 
 
+@repeated_if_replaced
 async def drop(request: Request[Member]) -> Reply:
     """Drop a collection or view. A missing one is not an error."""
     member = request.node
@@ -191,7 +193,7 @@ async def drop(request: Request[Member]) -> Reply:
     try:
         await member.catalog.change(member.engine.drop_collection(collection), request.op)
     except MongoError as error:
-        if error.code == Code.NAMESPACE_NOT_FOUND:
+        if error.code == Code.NAMESPACE_NOT_FOUND and type(error) is not CollectionReplacedError:
             return {}  # it was dropped or renamed concurrently
         raise
     await member.cursors.fail(collection.ns, dropped(collection))

@@ -166,7 +166,7 @@ async def _replace_with_capped(
     async def swap() -> None:
         try:
             await engine.rename_collection(
-                made, source.db, source.name, drop_target=True, check=check_unchanged
+                made, source.db, source.name, drop_target=True, check=check_unchanged, held=block
             )
         except MongoError:
             await engine.drop_collection(made)

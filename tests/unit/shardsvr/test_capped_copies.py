@@ -1,0 +1,105 @@
+"""A catalog change waits for a capped copy of its collection, as for MongoDB's exclusive lock."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from psdb_shardsvr.commands.maintenance import rebuild
+from support.stall_kit import on_deployment
+
+COPIES = {
+    "convertToCapped": {"convertToCapped": "c", "size": 4096},
+    "cloneCollectionAsCapped": {"cloneCollectionAsCapped": "c", "toCollection": "t", "size": 4096},
+}
+RENAME = {"dropTarget": True, "$db": "admin"}
+CHANGES = {
+    "collMod": {"collMod": "c", "validationLevel": "moderate"},
+    "hide an index": {"collMod": "c", "index": {"name": "a", "hidden": True}},
+    "createIndexes": {"createIndexes": "c", "indexes": [{"key": {"b": 1}, "name": "b"}]},
+    "dropIndexes": {"dropIndexes": "c", "index": "a"},
+    "$out": {"aggregate": "other", "pipeline": [{"$out": "c"}], "cursor": {}},
+    "rename it": {"renameCollection": "d.c", "to": "d.other", **RENAME},
+    "replace it": {"renameCollection": "d.other", "to": "d.c", **RENAME},
+    "drop": {"drop": "c"},
+    "dropDatabase": {"dropDatabase": 1},
+    "convertToCapped": {"convertToCapped": "c", "size": 8192},
+}
+
+
+async def prepared(server):
+    await server.run({"insert": "c", "documents": [{"_id": 1}]})
+    await server.run({"insert": "other", "documents": [{"_id": 2}]})
+    await server.run({"createIndexes": "c", "indexes": [{"key": {"a": 1}, "name": "a"}]})
+
+
+async def contents(server):
+    async def batch(command):
+        return (await server.run(command))["cursor"]["firstBatch"]
+
+    return {
+        (name := row["name"]): [
+            row["options"],
+            await batch({"listIndexes": name}),
+            await batch({"find": name}),
+        ]
+        for row in await batch({"listCollections": 1})
+    }
+
+
+async def paused(server, command, monkeypatch):
+    """Start a copy, and return its task and the event for which it waits after its last read."""
+    copy, copied, resume = rebuild._copy, asyncio.Event(), asyncio.Event()
+
+    async def slow_copy(*arguments):
+        await copy(*arguments)
+        copied.set()
+        await resume.wait()
+
+    monkeypatch.setattr(rebuild, "_copy", slow_copy)
+    task = asyncio.ensure_future(server.on_shard().run(command))
+    await copied.wait()
+    return task, resume
+
+
+@pytest.mark.parametrize("is_routed", [False, True])
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("copy", COPIES)
+def test_a_change_during_a_copy_follows_it(copy, change, is_routed, monkeypatch):
+    async def changed(server):
+        return (await (server if is_routed else server.on_shard()).send(CHANGES[change]))["ok"]
+
+    async def in_order(server):
+        await prepared(server)
+        await server.on_shard().run(COPIES[copy])
+        return await changed(server), await contents(server.on_shard())
+
+    async def at_once(server):
+        await prepared(server)
+        copying, resume = await paused(server, COPIES[copy], monkeypatch)
+        changing = asyncio.ensure_future(changed(server))
+        done, _ = await asyncio.wait([changing], timeout=2)
+        assert not done
+        resume.set()
+        await copying
+        return await changing, await contents(server.on_shard())
+
+    assert on_deployment(in_order) == on_deployment(at_once)
+
+
+@pytest.mark.parametrize("change", ["collMod", "replace it", "drop", "dropDatabase"])
+def test_a_change_that_timed_out_during_a_copy_has_no_effect(change, monkeypatch):
+    async def scenario(server):
+        await prepared(server)
+        shard = server.on_shard()
+        copying, resume = await paused(server, COPIES["convertToCapped"], monkeypatch)
+        assert (await shard.send(CHANGES[change] | {"maxTimeMS": 500}))["code"] == 50
+        await shard.run({"collMod": "other", "validationLevel": "off"})  # it need not wait
+        inserting = asyncio.ensure_future(shard.run({"insert": "c", "documents": [{"_id": 3}]}))
+        resume.set()
+        await asyncio.gather(copying, inserting)
+        options, _, documents = (await contents(shard))["c"]
+        assert (options, documents) == ({"capped": True, "size": 4096}, [{"_id": 1}, {"_id": 3}])
+
+    on_deployment(scenario)
