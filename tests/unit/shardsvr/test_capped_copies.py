@@ -103,3 +103,34 @@ def test_a_change_that_timed_out_during_a_copy_has_no_effect(change, monkeypatch
         assert (options, documents) == ({"capped": True, "size": 4096}, [{"_id": 1}, {"_id": 3}])
 
     on_deployment(scenario)
+
+
+UUID_CHECKS = {
+    "collMod": lambda uuid: CHANGES["collMod"] | {"collectionUUID": uuid},
+    "drop": lambda uuid: CHANGES["drop"] | {"collectionUUID": uuid},
+    "dropIndexes": lambda uuid: CHANGES["dropIndexes"] | {"collectionUUID": uuid},
+    "rename it": lambda uuid: CHANGES["rename it"] | {"collectionUUID": uuid},
+    "replace it": lambda uuid: CHANGES["replace it"] | {"dropTarget": uuid},
+}
+
+
+@pytest.mark.parametrize("is_routed", [False, True])
+@pytest.mark.parametrize("change", UUID_CHECKS)
+@pytest.mark.parametrize(
+    ("copy", "code"), [("convertToCapped", 361), ("cloneCollectionAsCapped", None)]
+)
+def test_a_uuid_is_checked_after_the_copy(copy, code, change, is_routed, monkeypatch):
+    async def scenario(server):
+        await prepared(server)
+        listed = await server.run({"listCollections": 1, "filter": {"name": "c"}})
+        command = UUID_CHECKS[change](listed["cursor"]["firstBatch"][0]["info"]["uuid"])
+        copying, resume = await paused(server, COPIES[copy], monkeypatch)
+        changing = asyncio.ensure_future((server if is_routed else server.on_shard()).send(command))
+        await asyncio.wait([changing], timeout=2)
+        resume.set()
+        await copying
+        assert (await changing).get("code") == code
+        if code is not None:
+            assert (await contents(server.on_shard()))["c"][2] == [{"_id": 1}]
+
+    on_deployment(scenario)

@@ -286,9 +286,10 @@ async def _rename(
         request.op, source_db, source_name, request.args.get("collectionUUID")
     )
     drop_target = request.args.get("dropTarget", False)
+    target_uuid = None
     if type(drop_target) is not bool:
-        request.node.collections.check_uuid(request.op, to_db, to_name, drop_target)
-        drop_target = True
+        target_uuid, drop_target = drop_target, True
+    member.collections.check_uuid(request.op, to_db, to_name, target_uuid)
     collection = member.collections.latest(request.op, source_db, source_name)
     if collection is None:
         raise MongoError(
@@ -308,9 +309,13 @@ async def _rename(
     if is_blocked:
         raise MongoError(Code.NAMESPACE_EXISTS, "target namespace exists")
     member.catalog.check_database_case(to_db)
-    check = None
-    if "targetDefinition" in request.args:
-        check = still_defined_as(request.args["targetDefinition"], request.args["to"])
+
+    def check(current: Collection | None) -> None:
+        """The target may have been replaced while the rename waited."""
+        member.collections.check_uuid(request.op, to_db, to_name, target_uuid)
+        if "targetDefinition" in request.args:
+            still_defined_as(request.args["targetDefinition"], request.args["to"])(current)
+
     change = member.engine.rename_collection(
         collection, to_db, to_name, drop_target, check=check, uuid=request.message.replayed
     )
