@@ -77,6 +77,11 @@ def _check_same(existing: Document, pattern: KeyPattern, args: Document) -> None
         )
 
 
+def _check_not_capped(ns: str, part: Document) -> None:
+    if part["options"].get("capped"):
+        raise MongoError(Code.INVALID_OPTIONS, f"can't shard a capped collection: {ns}")
+
+
 async def prepare(
     cluster: ClusterContext, ns: str, pattern: KeyPattern, args: Document, primary: str
 ) -> None:
@@ -92,8 +97,7 @@ async def prepare(
         if not part["exists"]:
             raise AttemptAbortedError  # dropped concurrently
     options = part["options"]
-    if options.get("capped"):
-        raise MongoError(Code.INVALID_OPTIONS, f"can't shard a capped collection: {ns}")
+    _check_not_capped(ns, part)
     time_series.check_same(args.get("timeseries"), options.get("timeseries"))
     time_series.check_key(pattern, options.get("timeseries"))
     if "collation" in options and options["collation"].get("locale") != "simple":
@@ -139,6 +143,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     )
     if not part["exists"]:
         raise AttemptAbortedError  # dropped concurrently
+    _check_not_capped(ns, part)  # it may have been converted since `prepare`
     check_unique_indexes(ns, pattern, part)  # one may have been begun since `prepare`
     new_chunks = initial_chunks.initial_chunks_for(
         cluster.store, ns, pattern, args, primary, part["uuid"], is_empty=not part["count"]

@@ -48,7 +48,7 @@ async def contents(server):
     }
 
 
-async def paused(server, command, monkeypatch):
+async def paused(server, command, monkeypatch, is_routed=False):
     """Start a copy, and return its task and the event for which it waits after its last read."""
     copy, copied, resume = rebuild._copy, asyncio.Event(), asyncio.Event()
 
@@ -58,7 +58,7 @@ async def paused(server, command, monkeypatch):
         await resume.wait()
 
     monkeypatch.setattr(rebuild, "_copy", slow_copy)
-    task = asyncio.ensure_future(server.on_shard().run(command))
+    task = asyncio.ensure_future((server if is_routed else server.on_shard()).run(command))
     await copied.wait()
     return task, resume
 
@@ -132,5 +132,23 @@ def test_a_uuid_is_checked_after_the_copy(copy, code, change, is_routed, monkeyp
         assert (await changing).get("code") == code
         if code is not None:
             assert (await contents(server.on_shard()))["c"][2] == [{"_id": 1}]
+
+    on_deployment(scenario)
+
+
+def test_a_collection_that_becomes_capped_is_not_sharded(monkeypatch):
+    async def scenario(server):
+        await prepared(server)
+        copying, resume = await paused(
+            server, COPIES["convertToCapped"], monkeypatch, is_routed=True
+        )
+        command = {"shardCollection": "d.c", "key": {"_id": 1}, "$db": "admin"}
+        sharding = asyncio.ensure_future(server.send(command))
+        await asyncio.wait([sharding], timeout=2)
+        resume.set()
+        await copying
+        assert (await sharding).get("code") == 72
+        await server.run({"insert": "c", "documents": [{"_id": 3}]})
+        assert (await contents(server))["c"][2] == [{"_id": 1}, {"_id": 3}]
 
     on_deployment(scenario)
