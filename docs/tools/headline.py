@@ -60,7 +60,7 @@ def _clickbench() -> list[str]:
     means = [geometric_mean(ratios) for runs in kinds for ratios in runs.values()]
     return [
         "[ClickBench](docs/reference/performance.md#clickbench) on generated rows",
-        f"{min(means):.2f} to {max(means):.1f} times the CPU time, depending on indexes and caches",
+        f"{min(means):.2f} to {max(means):.2f} times the CPU time, depending on indexes and caches",
     ]
 
 

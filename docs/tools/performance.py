@@ -78,7 +78,7 @@ def _ycsb(figures: Results) -> str:
 
 def _tpcc(figures: Results) -> str:
     rows = [
-        [name, *("{:.0f} to {:.0f}".format(*each) for each in servers), f"{low:.2f} to {high:.2f}"]
+        [name, *(" to ".join(map(number, each)) for each in servers), f"{low:.2f} to {high:.2f}"]
         for name, (*servers, (low, high)) in figures["ranges"].items()
     ]
     return table((f"Range of {figures['rounds']} runs", "PSDB", "MongoDB", "Ratio"), rows)
