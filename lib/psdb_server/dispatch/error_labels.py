@@ -62,6 +62,8 @@ SNAPSHOT_CODES: Final = frozenset(
         int(Code.STALE_CHUNK_HISTORY),
     }
 )
+PLACEMENT_CHANGED: Final = "placementChanged"
+"""A field of the error with which a shard refuses a snapshot that is older than its placement."""
 _TRANSIENT_CODES: Final = frozenset(
     {
         int(Code.LOCK_TIMEOUT),

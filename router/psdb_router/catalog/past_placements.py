@@ -28,7 +28,7 @@ class PastChunkMap(ChunkMap):
         super().__init__(
             current.row, (one | {"shard": owners.get(low, one["shard"])} for low, one in chunks)
         )
-        self.seems_down = current.seems_down
+        self.seems_down, self.has_moved = current.seems_down, bool(owners)
         for shard in self.owners:
             ranges = [{"min": low, "max": high} for *_, low, high in self.ranges_of(shard)]
             self._routed[shard] = RoutingMetadata(
@@ -36,7 +36,7 @@ class PastChunkMap(ChunkMap):
             )
 
 
-async def placement_at(routing: RoutingTable, ns: str, time: Timestamp) -> ChunkMap | None:
+async def placement_at(routing: RoutingTable, ns: str, time: Timestamp) -> PastChunkMap | None:
     """Return a sharded collection's map at a time, or None if the catalog has forgotten it.
 
     The catalog keeps a chunk's last few owners, and none from before a merge or a resharding.

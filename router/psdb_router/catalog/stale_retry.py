@@ -19,7 +19,7 @@ from psdb_router.catalog.attempts import ATTEMPT, Attempt, note_confirmed
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.past_placements import placement_at
 from psdb_router.catalog.routing_table import REROUTE_CODES, RoutingTable
-from psdb_server.dispatch.error_labels import SNAPSHOT_CODES
+from psdb_server.dispatch.error_labels import PLACEMENT_CHANGED, SNAPSHOT_CODES
 
 T = TypeVar("T")
 ATTEMPTS_MAX: Final = 20
@@ -56,6 +56,8 @@ async def retry_on_stale(
                 raise
             elif (placement := await placement_at(routing, ns, at)) is None:
                 raise
+            elif not placement.has_moved and PLACEMENT_CHANGED not in error.extra:
+                raise  # the same shards would refuse it again
             else:
                 past, refusal = {ns: placement}, error
             without_traceback(error)

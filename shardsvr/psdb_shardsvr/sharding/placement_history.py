@@ -11,6 +11,7 @@ from typing import Any
 from psdb_base.documents import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import Ranges
+from psdb_server.dispatch.error_labels import PLACEMENT_CHANGED
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.ownership import Ownership
@@ -40,7 +41,7 @@ def check_snapshot_time(
 
 def _too_old(ns: str, code: Code) -> MongoError:
     message = f"the snapshot is older than what this shard owns of {ns}; please retry the operation"
-    return MongoError(code, message)
+    return MongoError(code, message, extra={PLACEMENT_CHANGED: True})
 
 
 def check_former_owner(state: ShardingState, storage: Storage, ns: str, snapshot: Any) -> None:

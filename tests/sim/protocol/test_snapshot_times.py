@@ -9,7 +9,7 @@ import pytest
 
 from psdb_base.errors import MongoError
 from sim.operations.scripted import DB, NS, A, B, scripted
-from sim.protocol.steps import client_of, drained, held, numbered, on_two_shards
+from sim.protocol.steps import client_of, drained, fail_point, held, numbered, on_two_shards
 
 
 @scripted
@@ -129,6 +129,20 @@ async def test_a_snapshot_is_refused_if_the_former_owners_are_unknown(cluster, c
     else:
         await cluster.admin(reshardCollection=NS, key={"_id": 1}, numInitialChunks=1)
     assert (await cluster.reply(DB, find="c", readConcern=concern))["code"] == 246
+
+
+@scripted
+async def test_a_read_at_a_given_time_is_repeated_only_if_the_placement_has_changed(cluster):
+    await on_two_shards(cluster, numbered([1, 101]))
+    concern, documents = await snapshot_of(cluster)
+    find = {"find": "c", "sort": {"k": 1}, "readConcern": concern}
+    for code in (239, 246, 250):
+        error = {"failCommands": ["find"], "errorCode": code, "failInternalCommands": True}
+        await fail_point(cluster, cluster.primary(A), "failCommand", {"times": 1}, **error)
+        assert (await cluster.reply(DB, **find)).get("code") == code
+    await cluster.admin(split=NS, middle={"k": 50})  # no chunk moves, but a shard's record changes
+    await cluster.primary(A).member.sharding.refresh(NS)
+    assert (await cluster.data(**find))["cursor"]["firstBatch"] == documents
 
 
 @scripted
