@@ -77,10 +77,10 @@ class MongoCluster:
             self._launcher.kill(int(host.partition(":")[2]))
 
     @contextmanager
-    def fail_point(self, shard, name, **data):
+    def fail_point(self, shard, name, mode="alwaysOn", **data):
         """Enable a fail point, and yield a function that waits until it is reached."""
         command = self.shards[shard].admin.command
-        count = command("configureFailPoint", name, mode="alwaysOn", data=data)["count"]
+        count = command("configureFailPoint", name, mode=mode, data=data)["count"]
         try:
             yield lambda: command(
                 "waitForFailPoint", name, timesEntered=count + 1, maxTimeMS=120_000

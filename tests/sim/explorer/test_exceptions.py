@@ -160,7 +160,9 @@ def test_stream_of_removed_shard(own_mongo):
 
 def test_merge_after_drop(mongo):
     mongo.load(MAIN)
-    delay = mongo.fail_point(A, "hangWhileBuildingDocumentSourceMergeBatch")
+    # Before the last document, the drop could still kill the cursor on one of the shards.
+    at_last_document = {"skip": len(KEYS) - 1}
+    delay = mongo.fail_point(A, "hangWhileBuildingDocumentSourceMergeBatch", at_last_document)
     with ThreadPoolExecutor() as pool, delay as wait:
         merge = pool.submit(mongo.request, "merge")
         wait()
