@@ -15,7 +15,7 @@ from psdb.tools.notation import parse
 from support.servers import Server
 from support.waiting import wait_until
 
-SLOW = "for (let i = 0; i < 30000; i++) {} return true"
+SLOW = "sleep(1); return true"
 
 
 def test_kind_size_and_options(page: Page, db: Database[Any]) -> None:

@@ -164,7 +164,7 @@ def test_the_time_of_a_slow_operation_is_visible(page: Page, db: Database[Any]) 
     collection = db["orders_of_all_customers_in_the_last_year"]
     collection.insert_many({"n": n} for n in range(300))
     collection.create_index([("n", 1), ("customer_name", 1), ("delivery_address", -1)])
-    slow = {"n": {"$gte": 0}, "$where": "for (let i = 0; i < 90000; i++) {} return true"}
+    slow = {"n": {"$gte": 0}, "$where": "sleep(1); return true"}
     list(collection.find(slow, batch_size=1000))
     page.resize(1360)
     page.wait(".slow td.plan:has-text('delivery_address')")

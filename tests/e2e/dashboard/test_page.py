@@ -72,7 +72,7 @@ def test_cluster_changes_appear_without_a_reload(
         browser.waits_for(f".timeline .migration:has-text('{moved}')")
         browser.waits_for(".slow tr:has-text('moveChunk') td:text-is('shop.orders')")
         client.shop.orders.insert_many({"n": n} for n in range(300))
-        slow = {"$where": "for (let i = 0; i < 30000; i++) {} return true"}
+        slow = {"$where": "sleep(5); return true"}
         list(client.shop.orders.find(slow).limit(50))
         browser.waits_for("section[aria-label='Slow operations'] td.plan:has-text('COLLSCAN')")
         members = cluster.addresses("shard0")
