@@ -16,7 +16,7 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-release test-image test-windows coverage replay explore explore-operating explore-outages soak compat \
+.PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-dataframes test-release test-image test-windows coverage replay explore explore-operating explore-outages soak compat \
   parity jstests tools lint format docs figures bench bench-scale dist lock platforms clean
 
 help:
@@ -28,6 +28,7 @@ help:
 	@echo "make test-slice   run the workloads and an eighth of the long tests, selected by SEED=N"
 	@echo "make test-all     run all tests with all seeds, examples and recorded cases"
 	@echo "make test-lowest  run make quick and the fixtures' tests with the lowest allowed dependencies"
+	@echo "make test-dataframes  test Parquet and DataFrames with pandas, Polars and DuckDB"
 	@echo "make test-release compare answers with the latest release, and upgrade from each release"
 	@echo "make test-image   build the container image, and test it with compose.yaml"
 	@echo "make test-windows run the tests of Windows support under Wine"
@@ -48,7 +49,7 @@ help:
 	@echo "make bench        compare with MongoDB, or with another checkout (AGAINST=PATH)"
 	@echo "make bench-scale  benchmark sharded clusters"
 	@echo "make dist         build and test the wheel and the source archive in dist/"
-	@echo "make lock         regenerate requirements.lock and requirements-image.lock"
+	@echo "make lock         regenerate the files requirements*.lock"
 	@echo "make platforms    check the wheels of each platform, and update docs/reference/limits.md"
 	@echo "make clean        remove .venv, caches and build output, but not psdb-data"
 	@echo "The test targets pass ARGS to pytest, e.g. make test ARGS=--random-order"
@@ -109,7 +110,7 @@ test-release: install
 	done
 	PYTHONPATH=tests $(BIN)/python -m parity.reads.tester --release $(CURDIR)/$(RELEASE_TREE)$(RELEASE) $(or $(ARGS),--count 10)
 	PYTHONPATH=tests $(BIN)/python -m parity.reads.failures $(RELEASES:%=--release $(CURDIR)/$(RELEASE_TREE)%) $(or $(ARGS),--count 10)
-	PSDB_WHOLE=1 $(PYTEST) tests/e2e/formats/test_rolling_upgrade.py
+	PSDB_WHOLE=1 $(PYTEST) tests/e2e/formats/test_rolling_upgrade.py tests/e2e/formats/test_stopped_upgrade.py
 
 # The lowest versions shadow the locked ones, also in the servers that the tests start.
 test-lowest: install .cache/lowest
@@ -119,6 +120,13 @@ test-lowest: install .cache/lowest
 .cache/lowest: pyproject.toml | install
 	rm -rf $@
 	$(BIN)/python tests/lowest_versions.py | $(PIP_INSTALL) --no-deps --target $@ -r /dev/stdin
+
+test-dataframes: install .cache/dataframes
+	PYTHONPATH=$(CURDIR)/.cache/dataframes $(BIN)/python -m pytest -q tests/dataframes $(ARGS)
+
+.cache/dataframes: requirements-dataframes.lock | install
+	rm -rf $@
+	$(PIP_INSTALL) --no-deps --require-hashes --target $@ -r $<
 
 test-image: install
 	$(BIN)/python -m pytest -q tests/image $(ARGS)
@@ -189,10 +197,11 @@ dist:
 
 # Each lock serves every platform and version of Python.
 LOCK = $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
-  --custom-compile-command "make lock" pyproject.toml $(ARGS)
+  --custom-compile-command "make lock" $(ARGS)
 lock:
-	$(LOCK) --extra dev --output-file requirements.lock
-	$(LOCK) --constraint requirements-image.in --output-file requirements-image.lock
+	$(LOCK) pyproject.toml --extra dev --output-file requirements.lock
+	$(LOCK) pyproject.toml --constraint requirements-image.in --output-file requirements-image.lock
+	$(LOCK) --group dataframes --constraint requirements.lock --output-file requirements-dataframes.lock
 
 platforms: install
 	$(BIN)/python docs/tools/platforms.py

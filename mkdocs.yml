@@ -50,11 +50,11 @@ nav:
       - guides/backup.md
       - guides/disaster-recovery.md
       - guides/import-export.md
+      - guides/dataframes.md
       - guides/migrating-from-mongodb.md
       - guides/dashboard.md
       - guides/monitoring.md
       - guides/upgrading.md
-      - guides/upgrading-older.md
       - guides/troubleshooting.md
   - Reference:
       - reference/cli.md
@@ -88,6 +88,7 @@ nav:
   - Internals:
       - internals/architecture.md
       - internals/source-map.md
+      - internals/glossary.md
       - internals/requests.md
       - internals/memory.md
       - internals/prepared-statements.md

@@ -3,22 +3,46 @@
 Modules are imported on first use, which can be inside `mock.patch("pymongo.MongoClient")`. A name
 that was imported then would keep the mock for the rest of the process. A patch replaces a module's
 attribute, but not the class hierarchy, so the classes are found through their base.
+
+PSDB's own clients are of subclasses, by which `psdb.mock.patch` recognizes them.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from functools import cache
+from types import new_class
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 from pymongo.common import BaseObject
 
-__all__ = ["AsyncMongoClient", "MongoClient"]
+__all__ = ["AsyncMongoClient", "MongoClient", "Own", "client_classes", "subclass"]
+_Document = TypeVar("_Document")
+
+
+class Own:
+    """Marks a client that PSDB has created for one of its servers."""
+
+
+def client_classes() -> list[type]:
+    """Return PyMongo's `MongoClient`, and its `AsyncMongoClient` if it has one."""
+    classes = (one for one in BaseObject.__subclasses__() if one.__module__.startswith("pymongo."))
+    by_name = {one.__name__: one for one in classes}
+    return [by_name[name] for name in ("MongoClient", "AsyncMongoClient") if name in by_name]
+
+
+def subclass(name: str, module: str, *bases: type) -> type:
+    """Return a client class that is generic in the type of documents, as PyMongo's are."""
+    generic = Generic[_Document]  # type: ignore[index]
+    return new_class(name, (*bases, generic), exec_body=lambda body: body.update(__module__=module))
+
 
 if TYPE_CHECKING:
     from pymongo import AsyncMongoClient, MongoClient
 else:
 
+    @cache
     def __getattr__(name: str) -> type:
-        for found in BaseObject.__subclasses__():
-            if found.__name__ == name and found.__module__.startswith("pymongo."):
-                return found
+        for found in client_classes():
+            if found.__name__ == name:
+                return subclass(name, __name__, found, Own)
         raise AttributeError(f"this version of PyMongo has no {name}")

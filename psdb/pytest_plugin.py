@@ -60,6 +60,7 @@ class _Run:
         token: Distinguishes the names of its databases from those of other runs and workers.
         deployments: The running deployments, by kind and by whether they are shared.
         hosts: The servers in use, by connection string.
+        database: The server and the name of the running test's database, until it is dropped.
         in_test: Whether a test or one of its function-scoped fixtures is running.
         has_worker_servers: Whether an xdist worker has used a deployment.
     """
@@ -70,6 +71,7 @@ class _Run:
         self.hosts: dict[str, Host] = {}
         self.scans: ScanReport | None = None
         self.leftovers: Leftovers | None = None
+        self.database: tuple[Host, str] | None = None
         self.in_test = False
         self.has_worker_servers = False
 
@@ -160,6 +162,11 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
             "The fixtures mongo_db, mongo_uri and mongo_client work with any server.",
             yellow=True,
         )
+    failed = [*terminalreporter.stats.get("failed", ()), *terminalreporter.stats.get("error", ())]
+    if kept := [report for report in failed if getattr(report, "psdb_kept", None)]:
+        terminalreporter.section("data of failed tests")
+        for report in kept:
+            terminalreporter.write_line("\n  ".join([report.nodeid, *report.psdb_kept]))
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -172,7 +179,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
             psdb.testing.control.begin()
 
 
-# -- collection scans ------------------------------------------------------------------------------
+# -- collection scans and failures -----------------------------------------------------------------
 
 
 def _watch_scans(config: pytest.Config) -> None:
@@ -195,6 +202,17 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
 
 @pytest.hookimpl(tryfirst=True, hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, Any, None]:
+    _fail_for_scans(item, call)
+    report = (yield).get_result()
+    if (
+        report.failed
+        and call.when != "teardown"
+        and settings.is_on(item.config, "psdb_keep_failed")
+    ):
+        report.psdb_kept = _keep_data(item)  # xdist passes a report's attributes to the controller
+
+
+def _fail_for_scans(item: pytest.Item, call: Any) -> None:
     """Fail a test whose own queries, as opposed to those of its fixtures, scanned a collection."""
     report = _run_of(item.config).scans
     if report is not None and call.when == "call" and call.excinfo is None:
@@ -206,7 +224,26 @@ def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, A
             # Before pluggy 1.1, a wrapper of the call itself cannot replace its outcome.
             failed = call.from_call(lambda: pytest.fail(message, pytrace=False), "call")
             call.excinfo = failed.excinfo
-    yield
+
+
+def _keep_data(item: pytest.Item) -> list[str]:
+    """Keep the data of every server that a test has reached through a fixture."""
+    run, kept = _run_of(item.config), psdb.testing.kept
+    host, database = run.database or (None, None)
+    if host and database and settings.text(item.config, "psdb_uri", ""):
+        run.database = None
+        return [kept.on_server(host.uri, database)]
+    if not run.in_test:  # after a failed subtest, the test goes on with its faults
+        run.undo_leftovers()  # a fault could prevent the backup
+    values = getattr(item, "funcargs", {}).values()
+    uris = {value for value in values if isinstance(value, str)}
+    lines = []
+    for deployment in run.deployments.values():
+        with contextlib.suppress(psdb.testing.DeploymentError):  # a test has stopped it
+            is_host = host is not None and host.uri == deployment.uri
+            if is_host or deployment.uri in uris or any(value is deployment for value in values):
+                lines.append(kept.copy(deployment, database if is_host else None))
+    return lines
 
 
 # -- pytest-xdist ----------------------------------------------------------------------------------
@@ -406,13 +443,16 @@ def _psdb_name(request: pytest.FixtureRequest, _psdb_server: Host) -> Iterator[s
     test = re.sub(r"\W+", "_", request.node.name, flags=re.ASCII)[:_NAME_CHARACTERS_MAX]
     name = f"{test}_{run.token}_{next(_numbers)}"
     _psdb_server.prepare(name)
+    run.database = _psdb_server, name
     try:
         for directory in _seed_directories(request):
-            _seed(_psdb_server.admin[name], directory)
+            _seed(_psdb_server.admin[name], directory, request.config)
         yield name
     finally:
         run.undo_leftovers(name)
-        _psdb_server.drop(name)
+        if run.database is not None:
+            run.database = None
+            _psdb_server.drop(name)
 
 
 def _seed_directories(request: pytest.FixtureRequest) -> list[Path]:
@@ -425,9 +465,10 @@ def _seed_directories(request: pytest.FixtureRequest) -> list[Path]:
     return [(config.inipath.parent if config.inipath else config.rootpath) / name] if name else []
 
 
-def _seed(database: Database[Any], directory: Path) -> None:
+def _seed(database: Database[Any], directory: Path, config: pytest.Config) -> None:
+    is_basic = settings.is_on(config, "psdb_seed_basic_types")
     try:
-        for warning in psdb.testing.seeding.seed(database, directory):
+        for warning in psdb.testing.seeding.seed(database, directory, basic_types=is_basic):
             warnings.warn(warning, stacklevel=1)
     except psdb.testing.seeding.SeedError as error:
         raise pytest.fail.Exception(str(error), pytrace=False) from None

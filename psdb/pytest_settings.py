@@ -60,12 +60,22 @@ def register(parser: pytest.Parser) -> None:
         default=False,
         help="fail a test if one of its queries scans a whole collection",
     )
+    group.addoption(
+        "--psdb-keep-failed",
+        action="store_true",
+        default=False,
+        help="keep the data of each failed test, and print the command that opens it",
+    )
     for name, meaning in _SETTINGS.items():
         parser.addini(name, meaning)
     parser.addini("psdb_client_options", "client options, as lines of NAME=VALUE", type="linelist")
     parser.addini("psdb_users", "users, as lines of NAME:PASSWORD:ROLES", type="linelist")
+    parser.addini(
+        "psdb_seed_basic_types", "seed as psdb import --basicTypes", type="bool", default=False
+    )
     parser.addini("psdb_share", "same as --psdb-share", type="bool", default=False)
     parser.addini("psdb_forbid_scans", "same as --psdb-forbid-scans", type="bool", default=False)
+    parser.addini("psdb_keep_failed", "same as --psdb-keep-failed", type="bool", default=False)
 
 
 def check(config: pytest.Config) -> None:

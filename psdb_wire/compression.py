@@ -22,7 +22,8 @@ from psdb_wire.frames import HEADER_BYTES, OP_COMPRESSED
 
 _HEAD = struct.Struct("<iiiiiiB")
 _HEADER = struct.Struct("<iiii")
-_ZSTD_WINDOW_BYTES_MAX: Final = 1 << 26
+_ZSTD_WINDOW_BYTES_MAX: Final = 1 << 27
+"""The window of a stream at the highest level, 22."""
 _ZLIB_LEVEL: Final = 6
 _ZSTD_LEVEL: Final = 6
 

@@ -48,7 +48,6 @@ class Connection:
         peer: The client's address and port; ("", 0) for an in-process connection.
         kind: Whether the peer is a client or a cluster member; see `psdb_wire.states`.
         cluster_id, process_id: The cluster and the process that the peer's handshake has named.
-        is_older_server: The peer is a server of release 0.6.0 or earlier.
         challenge: The nonces of a cluster authentication in progress.
         client: The `client` metadata document from its `hello`.
         compressors: The compressors negotiated by `hello`. Compressed messages are rejected before
@@ -70,6 +69,8 @@ class Connection:
         is_balanced: Whether it arrived on a port shared by several routers, so that the client's
             next connection may reach a different one.
         on_lost: Called when the connection is closed.
+        on_withdrawn: Called if a `CANCELLATION` follows the latest request, whose sender then never
+            reads the reply.
         on_progress: Called periodically while a message keeps arriving.
         queued_seconds: How long admission control or a fail point has delayed the current request.
         ticket: The share of the server's memory that the current request holds, if it is large.
@@ -82,9 +83,9 @@ class Connection:
     server_name: str = ""
     is_balanced = False
     on_lost: Callable[[], None] | None = None
+    on_withdrawn: Callable[[], None] | None = None
     cluster_id: ObjectId | None = None
     process_id: str = ""
-    is_older_server = False
     challenge = b""
     own_address = ""
     account: Any = None

@@ -11,16 +11,15 @@ challenge and response, and the server proves the same in return:
 Nonces are cryptographically random and valid for one attempt. During a key rotation, members have
 both the old and the new key.
 
-Different releases must interoperate during a rolling upgrade. Earlier releases have no key and
-identify themselves as members only by sending `internalClient`. The outcome depends on the keys:
+A server identifies itself as a member by sending `internalClient`. The outcome depends on the keys:
 
 - Neither side has a key: `internalClient` is sufficient, so any client can act as a member.
 - Both sides have a key: `internalClient` is ignored and the proof is required.
 - Only one side has a key: both sides fail with AuthenticationFailed (18).
 
-A key is introduced on members that run a release with key support, either on all at once or one by
-one with `--transitionToAuth`. With that flag a member requires a proof only from a peer that
-announces a key (`clusterKey` in `hello`), and proceeds without one if the peer has no key.
+A key is introduced either on all members at once, or one by one with `--transitionToAuth`. With
+that flag a member requires a proof only from a peer that announces a key (`clusterKey` in `hello`),
+and proceeds without one if the peer has no key.
 
 With `--clusterAuthMode`, a member can present its certificate instead. It authenticates like any
 X.509 client, and is accepted as a member if its subject has the same organization as the server's
@@ -33,9 +32,10 @@ X.509 client, and is accepted as a member if its subject has the same organizati
 
 `internalClient` also has the sender's `clusterId`, once the sender knows it. A server of another
 cluster then refuses the connection's commands. This guards against mistakes, and is no substitute
-for a key. Earlier releases send no id and ignore it. A restored cluster therefore requires
-`checksClusterId: true` in the reply; see `psdb_base.identifiers.cluster_ids`. The sender in turn
-checks that it has reached the right server; see `psdb_wire.identity`.
+for a key. The sender in turn checks that it has reached the right server; see `psdb_wire.identity`.
+
+Both sides state the number of their protocol, and refuse one that is too old; see
+`psdb_wire.protocol`.
 
 The optional `processId` lets a shard recognize the connections of one router.
 """
@@ -52,8 +52,7 @@ from psdb_base.codes import Code
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
-from psdb_base.identifiers.cluster_ids import is_restored
-from psdb_wire import identity
+from psdb_wire import identity, previous_release, protocol
 from psdb_wire.channel import check_reply
 from psdb_wire.frames import build_op_msg, parse
 from psdb_world.ports import World
@@ -63,7 +62,6 @@ Exchange: TypeAlias = Generator[bytes, bytes, Document]
 Handshake: TypeAlias = Callable[[], Exchange]
 
 INTERNAL_CLIENT: Final[Document] = {"minWireVersion": 0, "maxWireVersion": 25}
-CHECKS_CLUSTER_ID: Final = "checksClusterId"
 NONCE_BYTES: Final = 32
 _CLIENT: Final = b"client"
 _SERVER: Final = b"server"
@@ -85,7 +83,7 @@ def member_handshake(world: World, expected: identity.Expected | None = None) ->
         nonce = world.secrets(NONCE_BYTES)
         hello: Document = {
             "hello": 1,
-            "internalClient": {**INTERNAL_CLIENT, identity.FIELD: True},
+            "internalClient": {**INTERNAL_CLIENT, identity.FIELD: True, **protocol.STATEMENT},
             "clusterNonce": Binary(nonce),
         }
         cluster = None if expected is None else expected.cluster
@@ -98,29 +96,43 @@ def member_handshake(world: World, expected: identity.Expected | None = None) ->
         answer = decode_reply((yield encode_command(1, hello)))
         if expected is not None:
             expected.check_hello(answer)
-        if cluster is not None and is_restored(cluster) and CHECKS_CLUSTER_ID not in answer:
-            raise MongoError(
-                Code.INCONSISTENT_SHARD_IDENTITY,
-                "the server is of an earlier version, and so not of this restored cluster",
-            )
-        if world.tls is not None and world.tls.sends_x509:
-            login = {"authenticate": 1, "mechanism": "MONGODB-X509"}
-            decode_reply((yield encode_command(2, login, "$external")))
-            return answer
-        challenge = answer.get("clusterNonce")
-        if challenge is None and (world.accepts_keyless_members or not keys_of(world)):
-            return answer
-        # Send this even if it cannot succeed, so that the server logs the rejected member.
-        nonces = nonce + (challenge or b"")
-        proofs = [Binary(_proof(key, _CLIENT, nonces)) for key in keys_of(world)]
-        reply = decode_reply((yield encode_command(2, {"_psdbLogin": 1, "proofs": proofs})))
-        if not _matching_key(keys_of(world), _SERVER, nonces, [reply.get("proof")]):
-            raise MongoError(
-                Code.AUTHENTICATION_FAILED, "the server does not know the cluster's key"
-            )
+        yield from _log_in(world, nonce, answer.get("clusterNonce"))
+        if protocol.FIELD in answer:
+            protocol.check(answer)
+        else:
+            yield from _check_release()
         return answer
 
     return greet
+
+
+def _check_release() -> Generator[bytes, bytes, None]:
+    """Refuse a server that states no protocol, if its version is too old.
+
+    A shard of another cluster refuses this request, and every other command, until `addShard`
+    has completed its departure, and `addShard` then asks again.
+    """
+    try:
+        previous_release.check(decode_reply((yield encode_command(3, {"buildInfo": 1}))))
+    except MongoError as error:
+        if error.code != Code.INCONSISTENT_SHARD_IDENTITY:
+            raise
+
+
+def _log_in(world: World, nonce: bytes, challenge: bytes | None) -> Generator[bytes, bytes, None]:
+    """Prove membership by certificate or by key, if either side requires that."""
+    if world.tls is not None and world.tls.sends_x509:
+        login = {"authenticate": 1, "mechanism": "MONGODB-X509"}
+        decode_reply((yield encode_command(2, login, "$external")))
+        return
+    if challenge is None and (world.accepts_keyless_members or not keys_of(world)):
+        return
+    # Send this even if it cannot succeed, so that the server logs the rejected member.
+    nonces = nonce + (challenge or b"")
+    proofs = [Binary(_proof(key, _CLIENT, nonces)) for key in keys_of(world)]
+    reply = decode_reply((yield encode_command(2, {"_psdbLogin": 1, "proofs": proofs})))
+    if not _matching_key(keys_of(world), _SERVER, nonces, [reply.get("proof")]):
+        raise MongoError(Code.AUTHENTICATION_FAILED, "the server does not know the cluster's key")
 
 
 def keys_of(world: World) -> tuple[bytes, ...]:

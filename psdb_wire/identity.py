@@ -5,7 +5,7 @@ connection between servers is therefore opened with an `Expected` cluster, shard
 The server states its `Identity` in `hello`, and a mismatch closes the connection before the login
 or any command. This guards against accidents, and is no substitute for a key.
 
-Earlier releases state no identity. They are accepted, unless their set has another name.
+A server of another engine states no identity. It is accepted, unless its set has another name.
 """
 
 from __future__ import annotations

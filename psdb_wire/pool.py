@@ -274,7 +274,9 @@ class ConnectionPool:
             self._release(connection)
 
     def _release(self, connection: ClientConnection) -> None:
-        if connection.closed or self._closed or connection.generation != self._generation:
+        if connection.closed:  # aborting it could discard a cancellation that is on its way
+            return
+        if self._closed or connection.generation != self._generation:
             connection.abort()
             return
         connection.idle_since = asyncio.get_running_loop().time()

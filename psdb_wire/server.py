@@ -272,6 +272,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         if self.closed:
             return
         self._phase = self._phase.after[DISCONNECT]
+        self._settle_request(self._queue[0] if self._queue else None)
         self._queue.clear()
         self.closed = True
         self.templates, self.latest_templates = {}, ()  # break the cycles
@@ -337,7 +338,7 @@ class ServerConnection(Connection, asyncio.Protocol):
             self._is_exempt = False
             self._start(item)
             return True
-        self._large = request
+        self._large, self.on_withdrawn = request, None
         self._await(request.opening, self._serve_large(request))
         return True
 
@@ -363,8 +364,16 @@ class ServerConnection(Connection, asyncio.Protocol):
             return False
         return sum(len(item) for item in queue if type(item) is bytes) <= SMALL_BYTES_MAX
 
+    def _settle_request(self, following: bytes | MongoError | None) -> None:
+        """Call or forget `on_withdrawn`, given the message that follows the latest request."""
+        callback, self.on_withdrawn = self.on_withdrawn, None
+        if callback is not None and following == CANCELLATION:
+            callback()
+
     def _start(self, raw: bytes) -> None:
         """Handle one message, trying the fast path first."""
+        if self.on_withdrawn is not None:
+            self._settle_request(raw)
         if self.shortcut is not None and self._phase is IDLE:
             try:
                 result = self.shortcut(self, raw, self._send)
@@ -692,10 +701,16 @@ class Server:
         self._last_request_id = (self._last_request_id + 1) & 0x7FFFFFFF
         return self._last_request_id
 
-    async def listen(self, host: str, port: int, *, shared: bool = False) -> int:
-        """Listen on an address and return the bound port. Raises OSError if binding fails."""
+    async def listen(
+        self, host: str, port: int, *, shared: bool = False, balanced: bool = False
+    ) -> int:
+        """Listen on an address and return the bound port. Raises OSError if binding fails.
+
+        The clients of a `balanced` port, or of one that is `shared` with other processes, must
+        connect in load-balanced mode.
+        """
         listener = await self._network.listen(
-            host, port, self._accept_balanced if shared else self._accept, shared=shared
+            host, port, self._accept_balanced if shared or balanced else self._accept, shared=shared
         )
         self._listeners.append(listener)
         return listener.port

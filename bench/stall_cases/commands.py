@@ -183,6 +183,7 @@ _ON_ROUTER: list[list[Document]] = [
         {"mergeChunks": _NAMESPACE, "bounds": [{"n": MinKey()}, {"n": MaxKey()}]},
         {"mergeAllChunksOnShard": _NAMESPACE, "shard": "shard0"},
         {"balancerCollectionStatus": _NAMESPACE},
+        {"psdbBalancerStatus": _NAMESPACE},
         {"configureCollectionBalancing": _NAMESPACE, "chunkSize": 1},
         {"setAllowMigrations": _NAMESPACE, "allowMigrations": True},
         {"getShardVersion": _NAMESPACE},

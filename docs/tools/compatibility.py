@@ -278,6 +278,7 @@ REMOVED: Final = {
 }
 UNLISTED: Final = {
     "commands": (
+        "psdbBalancerStatus",
         "psdbHealth",
         "psdbRelay",
         "psdbRecoverStranded",

@@ -73,7 +73,7 @@ def _ycsb() -> list[str]:
 def _tpcc() -> list[str]:
     rows = read("tpcc")["figures"]["ranges"].values()
     orders, cpu = (f"{low:.2f} to {high:.2f}" for *_, (low, high) in rows)
-    result = f"{orders} times the orders per second, at {cpu} times the CPU time for each"
+    result = f"{cpu} times the CPU time for each order, and {orders} times the orders per second"
     return ["[TPC-C](docs/reference/performance.md#tpc-c)", result]
 
 

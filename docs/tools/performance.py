@@ -106,8 +106,9 @@ def page() -> str:
     results = {name: read(name) for name, _ in TABLES.values()}
     for mark, (name, draw) in TABLES.items():
         assert mark in text, f"the template lacks {mark}"
-        label = f"Measured with PSDB {results[name]['psdbVersion']}."
-        text = text.replace(mark, f"{draw(results[name]['figures'])}\n\n{label}")
+        text = text.replace(mark, draw(results[name]["figures"]))
+    versions = {each["psdbVersion"].removesuffix(".dev0") for each in results.values()}
+    text = text.replace("@PSDB@", " or ".join(sorted(versions)))
     for mark, field in (("@MACHINE@", "machine"), ("@MONGODB@", "mongodb")):
         text = text.replace(mark, " or ".join(sorted({each[field] for each in results.values()})))
     return text

@@ -1,14 +1,10 @@
 # The cluster of ../kubernetes/psdb.yaml, with a login on every server. It needs a Secret with the
 # servers' key and the administrator's name and password; docs/guides/containers.md creates it.
-#
-#   kubectl apply -k examples/kubernetes-secured
-#   kubectl wait --for=condition=Complete job/psdb-initiate --timeout=5m
-#
-# The result is valid by Kubernetes' schemas, but no Kubernetes cluster has run it.
 
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../kubernetes]
+images: [{name: psdb, newTag: latest}]
 
 patches:
   # A server refuses a key that other users can read, as they can in the volume of a Secret.

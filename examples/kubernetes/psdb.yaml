@@ -1,19 +1,19 @@
 # A sharded cluster: 3 config servers, 2 shards of 3 members, 2 routers.
 #
-#   kubectl apply -f psdb.yaml
-#   kubectl wait --for=condition=Available deployment/psdb-router --timeout=5m
-#   kubectl port-forward service/psdb-router 27017
+# This is the base of ../kubernetes-secured, which docs/guides/containers.md applies. By itself it has
+# no authentication, so every pod of the Kubernetes cluster can read and change all data.
 #
-# Clients inside the Kubernetes cluster connect to mongodb://psdb-router:27017. The job initiates the
-# replica sets and adds the shards; it is idempotent. Build the image from the Dockerfile and make it
-# available as psdb:latest. This example has no authentication, so any client that reaches a router
-# has full access. Do not expose the routers, or start all servers with --keyFile and --auth.
+# Clients connect to mongodb://psdb-router:27016/?loadBalanced=true. The job initiates the replica sets
+# and adds the shards; it is idempotent.
 #
 # The headless services publish members that are not ready, because members must reach each other
 # to form a replica set before they can become ready.
 #
 # A set's members prefer different nodes, and its disruption budget lets a drain evict one at a time,
 # so that the set keeps its majority. The preference is not a rule, so one node can run the example.
+#
+# DNS keeps a replaced member's former address for 30 seconds, during which the others cannot reach it.
+# minReadySeconds therefore keeps a rollout from stopping the next member, and with it the majority.
 
 apiVersion: v1
 kind: Service
@@ -42,12 +42,16 @@ spec:
   selector: {app: psdb, part: b}
   ports: [{port: 27018}]
 ---
+# A cursor or transaction lives on one router. With loadBalanced=true, which port 27016 requires, a
+# driver keeps it on one connection. A client of port 27017 relies on the affinity, which expires.
 apiVersion: v1
 kind: Service
 metadata: {name: psdb-router, labels: {app: psdb}}
 spec:
   selector: {app: psdb, part: router}
-  ports: [{port: 27017}]
+  sessionAffinity: ClientIP
+  sessionAffinityConfig: {clientIP: {timeoutSeconds: 86400}}
+  ports: [{name: plain, port: 27017}, {name: load-balanced, port: 27016}]
 ---
 # Used only by the job, because no router is ready until the cluster has a shard.
 apiVersion: v1
@@ -61,11 +65,12 @@ spec:
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: psdb-config, labels: {app: psdb}}
+metadata: {name: psdb-config, labels: {app: psdb, part: config}}
 spec:
   serviceName: psdb-config
   replicas: 3
   podManagementPolicy: Parallel
+  minReadySeconds: 35
   selector: {matchLabels: {app: psdb, part: config}}
   template:
     metadata: {labels: {app: psdb, part: config}}
@@ -88,9 +93,9 @@ spec:
           resources: {requests: {memory: 192Mi}, limits: {memory: 512Mi}}
           ports: [{containerPort: 27019}]
           readinessProbe:
-            exec: {command: ["psdb", "ping", "--ready", "127.0.0.1:27019"]}
-            periodSeconds: 5
-            timeoutSeconds: 5
+            exec: {command: ["psdb-healthcheck", "--ready", "127.0.0.1:27019"]}
+            periodSeconds: 10
+            timeoutSeconds: 10
           # A member listens only after it has read its data, which may take up to a day.
           startupProbe:
             exec: {command: ["psdb-healthcheck", "127.0.0.1:27019"]}
@@ -116,11 +121,12 @@ spec:
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: psdb-a, labels: {app: psdb}}
+metadata: {name: psdb-a, labels: {app: psdb, part: a}}
 spec:
   serviceName: psdb-a
   replicas: 3
   podManagementPolicy: Parallel
+  minReadySeconds: 35
   selector: {matchLabels: {app: psdb, part: a}}
   template:
     metadata: {labels: {app: psdb, part: a}}
@@ -143,9 +149,9 @@ spec:
           resources: {requests: {memory: 512Mi}, limits: {memory: 1Gi}}
           ports: [{containerPort: 27018}]
           readinessProbe:
-            exec: {command: ["psdb", "ping", "--ready", "127.0.0.1:27018"]}
-            periodSeconds: 5
-            timeoutSeconds: 5
+            exec: {command: ["psdb-healthcheck", "--ready", "127.0.0.1:27018"]}
+            periodSeconds: 10
+            timeoutSeconds: 10
           # A member listens only after it has read its data, which may take up to a day.
           startupProbe:
             exec: {command: ["psdb-healthcheck", "127.0.0.1:27018"]}
@@ -171,11 +177,12 @@ spec:
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: psdb-b, labels: {app: psdb}}
+metadata: {name: psdb-b, labels: {app: psdb, part: b}}
 spec:
   serviceName: psdb-b
   replicas: 3
   podManagementPolicy: Parallel
+  minReadySeconds: 35
   selector: {matchLabels: {app: psdb, part: b}}
   template:
     metadata: {labels: {app: psdb, part: b}}
@@ -198,9 +205,9 @@ spec:
           resources: {requests: {memory: 512Mi}, limits: {memory: 1Gi}}
           ports: [{containerPort: 27018}]
           readinessProbe:
-            exec: {command: ["psdb", "ping", "--ready", "127.0.0.1:27018"]}
-            periodSeconds: 5
-            timeoutSeconds: 5
+            exec: {command: ["psdb-healthcheck", "--ready", "127.0.0.1:27018"]}
+            periodSeconds: 10
+            timeoutSeconds: 10
           # A member listens only after it has read its data, which may take up to a day.
           startupProbe:
             exec: {command: ["psdb-healthcheck", "127.0.0.1:27018"]}
@@ -226,7 +233,7 @@ spec:
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: psdb-router, labels: {app: psdb}}
+metadata: {name: psdb-router, labels: {app: psdb, part: router}}
 spec:
   replicas: 2
   selector: {matchLabels: {app: psdb, part: router}}
@@ -249,13 +256,15 @@ spec:
             - psdb
             - router
             - --bind_ip_all
+            - --sharedPort
+            - "27016"
             - --configdb
             - config/psdb-config-0.psdb-config:27019,psdb-config-1.psdb-config:27019,psdb-config-2.psdb-config:27019
-          ports: [{containerPort: 27017}]
+          ports: [{containerPort: 27017}, {containerPort: 27016}]
           readinessProbe:
-            exec: {command: ["psdb", "ping", "--ready", "127.0.0.1:27017"]}
-            periodSeconds: 5
-            timeoutSeconds: 5
+            exec: {command: ["psdb-healthcheck", "--ready", "127.0.0.1:27017"]}
+            periodSeconds: 10
+            timeoutSeconds: 10
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -269,6 +278,8 @@ kind: Job
 metadata: {name: psdb-initiate, labels: {app: psdb}}
 spec:
   backoffLimit: 10
+  # A job cannot be changed, so one that remained would fail the next apply with another image.
+  ttlSecondsAfterFinished: 10
   template:
     metadata: {labels: {app: psdb, part: initiate}}
     spec:

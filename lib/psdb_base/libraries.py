@@ -9,35 +9,39 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Final
 
 __all__ = [
-    "bson", "cramjam", "difflib", "fcntl", "google_crc32c", "metadata", "msvcrt", "olefile",
-    "psutil", "pymongo", "python_calamine", "readline", "regex", "saslprep", "setproctitle",
-    "termios", "tqdm", "x509", "xlsxwriter", "yaml", "zstandard",
+    "bson", "cramjam", "difflib", "google_crc32c", "metadata", "msvcrt", "psutil", "pymongo",
+    "python_calamine", "regex", "resource", "saslprep", "setproctitle", "termios", "tqdm",
+    "uri_parser", "x509", "xlrd", "xlsxwriter", "yaml", "zstandard",
 ]  # fmt: skip
-_PACKAGES: Final = {"metadata": "importlib.", "saslprep": "pymongo.", "x509": "cryptography."}
+_PACKAGES: Final = {
+    "metadata": "importlib.",
+    "saslprep": "pymongo.",
+    "uri_parser": "pymongo.",
+    "x509": "cryptography.",
+}
 
 if TYPE_CHECKING:
     import difflib
-    import fcntl
     import msvcrt
-    import readline
+    import resource
     import termios
     from importlib import metadata
 
     import bson
     import cramjam
     import google_crc32c
-    import olefile
     import psutil
     import pymongo
     import python_calamine
     import regex
     import setproctitle
     import tqdm
+    import xlrd
     import xlsxwriter
     import yaml
     import zstandard
     from cryptography import x509
-    from pymongo import saslprep
+    from pymongo import saslprep, uri_parser
 else:
 
     def __getattr__(name: str) -> ModuleType:

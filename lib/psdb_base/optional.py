@@ -16,11 +16,12 @@ class Package(NamedTuple):
     notice: str
 
 
+INSTALL_ICU: Final = "run `pip install PyICU`, which needs a C++ compiler and ICU's headers"
 PACKAGES: Final = {
     "icu": Package(
         "PyICU-wheels",
-        "collations are approximate, so their results may differ from MongoDB's; for exact ones, "
-        "run `pip install PyICU`, which needs a C++ compiler and ICU's headers",
+        "collations are approximate beyond a locale's own alphabet, and most locales are refused; "
+        f"for exact ones, {INSTALL_ICU}",
     ),
     "python_calamine": Package(
         "python-calamine",

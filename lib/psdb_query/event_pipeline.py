@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
+from psdb_base.identifiers import resume_tokens
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.mongodb_versions import Version
 from psdb_query.context import CompileContext
@@ -81,6 +82,20 @@ class EventPipeline:
                     if not self._has_original_token(changed, {event["_id"]["_data"]}):
                         raise _modified_token_error(event, changed)
         return output
+
+    def check_fragment(self, output: Batch) -> None:
+        """Raise ChangeStreamFatalError (280) if the resumed event no longer has the same fragment.
+
+        The client has only a part of that event, and would never receive the rest.
+        """
+        after = self.wanted.after
+        if after is None or after.fragment is None or not after.is_fragment:
+            return
+        resumed = resume_tokens.fragment_token(after.data, after.fragment)
+        end = resume_tokens.skipped_token(after.data)
+        tokens = [data for event in output if after.data <= (data := event["_id"]["_data"]) < end]
+        if tokens and resumed not in tokens:
+            raise resume_tokens.not_found(resumed)
 
     async def may_pass(self, event: Document, run: Run) -> bool:
         """Return False if the stages certainly filter out an event, which has no images yet.

@@ -15,6 +15,8 @@ def upgraded(spec: Any) -> Any:
 
     The parts of `encrypt` and `encryptMetadata` that constrain no value used to go unchecked, so
     they are left out.
+
+    A ring could end with another name of its first point, such as longitude 180 for -180.
     """
     if type(spec) is list:
         return [upgraded(element) for element in spec]
@@ -26,7 +28,23 @@ def upgraded(spec: Any) -> Any:
     copy = {name: upgraded(value) for name, value in spec.items()}
     if "$jsonSchema" in copy:
         _without_driver_options(copy)
+    if "$geometry" in copy:
+        _close_rings(copy["$geometry"])
     return copy
+
+
+def _close_rings(shape: Any) -> None:
+    match shape:
+        case {"type": "Polygon", "coordinates": list(rings)}:
+            for ring in rings:
+                if type(ring) is list and ring:
+                    ring[-1] = ring[0]
+        case {"type": "MultiPolygon", "coordinates": list(parts)}:
+            for part in parts:
+                _close_rings({"type": "Polygon", "coordinates": part})
+        case {"type": "GeometryCollection", "geometries": list(parts)}:
+            for part in parts:
+                _close_rings(part)
 
 
 def _without_driver_options(query: dict[str, Any]) -> None:

@@ -154,8 +154,6 @@ KINDS: dict[str, type[Message]] = {
     "vote": Vote,
     "voteResponse": VoteResponse,
 }
-_OPTIONAL_FIELDS = frozenset({"standing"})
-"""Fields that earlier releases do not send."""
 _NAMES = {type_: name for name, type_ in KINDS.items()}
 _FIELDS = {
     type_: [name for name in type_.__struct_fields__ if name != "payload"]
@@ -181,11 +179,7 @@ def from_fields(plain: dict[str, Any], payload: Any = None) -> Message:
     Raises KeyError, TypeError or ValueError for malformed input.
     """
     type_ = KINDS[plain["kind"]]
-    values = {
-        name: plain[name]
-        for name in _FIELDS[type_]
-        if name not in _OPTIONAL_FIELDS or name in plain
-    }
+    values = {name: plain[name] for name in _FIELDS[type_]}
     if type_ is Append:
         for name in ("runs", "configs"):
             values[name] = tuple((int(first), second) for first, second in values[name])

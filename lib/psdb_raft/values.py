@@ -85,8 +85,7 @@ class Config(Struct, frozen=True, dict=True):
 
     def to_fields(self) -> dict[str, Any]:
         """Serialize to plain values for a message, manifest or log entry."""
-        # Earlier releases read three values, and are never in a group with a delayed member.
-        rows = [list(astuple(member))[: 3 + member.is_delayed] for member in self.members]
+        rows = [list(astuple(member)) for member in self.members]
         return {"members": rows, "data": self.data}
 
     @classmethod

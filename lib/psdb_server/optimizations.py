@@ -46,8 +46,6 @@ OPTIMIZATIONS: Final[dict[Name, str]] = {
     "slicedWrites": "Computes the index entries and log effects of a large write in slices",
 }
 SWITCHES: Final[tuple[str, ...]] = (*OPTIMIZATIONS, *QUERY_OPTIMIZATIONS)
-REMOVED: Final = ("keptColumns", "requestTemplates", "resumedPlans")
-"""Optimizations of earlier releases, which a configuration may still disable."""
 
 
 class Optimizations:

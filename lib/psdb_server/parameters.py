@@ -17,7 +17,7 @@ from psdb_query.expressions.core import truthy
 from psdb_server.arguments.numbers import coerced, is_number
 from psdb_server.diagnostics import verbosity
 from psdb_server.mongodb_parameters import notice_for
-from psdb_server.optimizations import REMOVED, SWITCHES
+from psdb_server.optimizations import SWITCHES
 from psdb_server.parameter_table import PARAMETERS, Parameter
 
 __all__ = ["PARAMETERS", "Parameter", "Parameters", "check_names"]
@@ -118,7 +118,7 @@ def _verbosity(name: str, value: Any, old: Any) -> Document:
 
 
 def _optimizations(name: str, value: Any, _old: Any) -> list[str]:
-    if type(value) is not list or not all(n in SWITCHES + REMOVED for n in value):
+    if type(value) is not list or not all(n in SWITCHES for n in value):
         raise MongoError(
             Code.BAD_VALUE, f"{name} must be an array of these names: {', '.join(SWITCHES)}"
         )

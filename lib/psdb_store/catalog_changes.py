@@ -43,7 +43,6 @@ from psdb_store.indexes.kinds import make_index
 from psdb_store.indexes.specifications import is_true, same_or_conflict
 from psdb_store.log.journal import Journal
 from psdb_store.log.log_writer import LogWriter
-from psdb_store.log.segments import WITH_SPANS
 from psdb_store.own_indexes import OwnIndexes, is_constraint
 from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
 from psdb_store.records.collection import Collection, join_options
@@ -231,10 +230,9 @@ class CatalogChanges:
             if check is not None:
                 check()
             change, others = _create(c, options), self._catalog.by_name.get(db, {}).values()
-            if c.is_view and self._writer.entry_format >= WITH_SPANS:
-                if not any(other.is_view for other in others):
-                    change["firstView"] = True
-                    self._clock.tick()  # the oplog shows the creation of `system.views` before it
+            if c.is_view and not any(other.is_view for other in others):
+                change["firstView"] = True
+                self._clock.tick()  # the oplog shows the creation of `system.views` before it
             await self._log([(c, change)], [], by=by)
             return self._catalog.by_name[db][name]
 
@@ -309,11 +307,12 @@ class CatalogChanges:
         drop_target: bool,
         by: str = "",
         check: TargetCheck | None = None,
-        uuid: bytes | None = None,
         held: Block = None,
+        original: Collection | None = None,
     ) -> None:
-        """Rename a collection. In another database it gets a new UUID, by default a random one.
+        """Rename a collection. In another database it gets a new UUID.
 
+        If it is a copy of `original`, the same log entry drops that.
         Raises NamespaceExists (48) if the target exists and may not be dropped.
         """
         check_new_namespace(to_db, to_name)
@@ -328,12 +327,15 @@ class CatalogChanges:
                 raise MongoError(Code.NAMESPACE_EXISTS, "target namespace exists")
             change: Document = {"renameCollection": c.ns, "to": f"{to_db}.{to_name}"}
             if to_db != c.db:
-                change["uuid"] = self._unused_uuid(uuid)
+                change["uuid"] = self._unused_uuid(None)
             changes: list[tuple[Collection, Document]] = [(c, change)]
             busy = [c]
             if target is not None:
                 changes.insert(0, (target, _drop(target)))
                 busy.append(target)
+            if original is not None:
+                changes.append((original, _drop(original)))
+                busy.append(original)
             await self._log(changes, busy, by=by)
 
     async def set_options(
@@ -422,7 +424,7 @@ class CatalogChanges:
         except MongoError:
             for index in existing:
                 with waiting():
-                    await self.rollback_index(c, index)
+                    await self._rollback_index(c, index)
             raise
         return existing + new
 
@@ -522,7 +524,7 @@ class CatalogChanges:
             change: Document = {"dropIndexes": c.name, "index": name, "spec": c.indexes[name].spec}
             await self._log([(c, change)], [c], by=by)
 
-    async def rollback_index(self, c: Collection, index: Index) -> None:
+    async def _rollback_index(self, c: Collection, index: Index) -> None:
         """Release one command's reference to an index; drop the index if it was the last."""
         async with self._exclusive(c.ns):
             index.ref_count -= 1

@@ -50,6 +50,7 @@ from psdb_store.log.hard_state import OPLOG_BYTES, OWN_INDEXES, WITNESS, has_sta
 from psdb_store.log.log_reader import LogReader
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.raft_log import RaftLog
+from psdb_store.log.segments import format_after
 from psdb_store.options import StoreOptions
 from psdb_store.own_indexes import OwnIndexes
 from psdb_store.records import record
@@ -149,13 +150,7 @@ class Engine:
         journal.on_failure, journal.free_space = self.writer.fail, self.blocks.truncate_all
         journal.commit = lambda: versions.commit_index
         self.catalog_lock = asyncio.Lock()
-        creator = CollectionCreator(
-            world,
-            self.catalog_lock,
-            self.create_collection,
-            self.create_index,
-            self.drop_collection,
-        )
+        creator = CollectionCreator(world, self.catalog_lock)
         self.transactions = OpenTransactions(self.writer, state, creator)
         self._changes = catalog_changes.CatalogChanges(
             world, clock, state, journal, self.writer, self.transactions, self.committed,
@@ -309,11 +304,11 @@ class Engine:
         The end of the log counts as committed only in memory, because the set may yet discard it.
         """
         writer, journal, commit = self.writer, self.journal, recovered.commit
-        config = self.state.memberships[-1][1]
         self._changes.own_indexes = OwnIndexes(
-            self.member, config, commit, recovered.saved.index, recovered.unsettled
+            self.member, commit, recovered.saved.index, recovered.unsettled
         )
-        writer.term, writer.entry_format = self.member.term + 1, self.raft_log.log_format()
+        writer.term = self.member.term + 1
+        writer.entry_format = format_after(self.raft_log.log_format())
         writer.advance_to_next_second()
 
         def leave_set() -> None:
@@ -441,14 +436,14 @@ class Engine:
         drop_target: bool = False,
         by: str = "",
         check: TargetCheck | None = None,
-        uuid: bytes | None = None,
         held: Block = None,
+        original: Collection | None = None,
     ) -> Change:
         """Rename a collection.
 
         Raises NamespaceExists (48) if the target exists and `drop_target` is not set.
         """
-        return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by, check, uuid, held)
+        return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by, check, held, original)
 
     def set_options(
         self,
@@ -495,10 +490,6 @@ class Engine:
     def drop_index(self, c: Collection, name: str, by: str = "") -> Change:
         """Drop an index. A build in progress fails with IndexBuildAborted (276)."""
         return self._changes.drop_index(c, c.ns, name, by)
-
-    def rollback_index(self, c: Collection, index: Index) -> Change:
-        """Drop an index created by a failed command, unless another command relies on it."""
-        return self._changes.rollback_index(c, index)
 
     def set_index_options(self, c: Collection, name: str, changed: Mapping[str, Any]) -> Change:
         """Change options of an index (`collMod`)."""

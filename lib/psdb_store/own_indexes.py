@@ -14,11 +14,6 @@ the set may yet discard. The change is therefore stored in `member.json`:
 Only an index that constrains no data qualifies, so all members accept and expire the same
 documents. Apart from those, the members' indexes may differ, and `Catalog` applies the log whatever
 indexes a collection has.
-
-Up to version 0.8.0, a member stops at an entry that changes an index which it lacks, or that has a
-document which one of its indexes cannot hold. A standalone may reach no other member, so each one
-stores beforehand which of them have announced a later version in their heartbeats. The standalone
-refuses the change unless all have.
 """
 
 from __future__ import annotations
@@ -37,7 +32,7 @@ from psdb_base.scheduling.pausing import yield_point
 from psdb_store.errors import StorageDamagedError, disk_failure
 from psdb_store.files.document_json import read_document
 from psdb_store.indexes.builds import refill
-from psdb_store.log.hard_state import OWN_INDEXES, UPGRADED_MEMBERS, HardState
+from psdb_store.log.hard_state import OWN_INDEXES, HardState
 from psdb_store.records.catalog import Catalog
 from psdb_store.records.collection import Collection
 from psdb_world.ports import World
@@ -64,59 +59,31 @@ def carrying(manifest: dict[str, Any], member: dict[str, Any]) -> dict[str, Any]
     return manifest | {OWN_INDEXES: records} if records else manifest
 
 
-def _older_members(member: HardState, config: Document) -> list[str]:
-    """Return the addresses of the data members that are not known to tolerate differing indexes."""
-    upgraded, ids = (
-        {member.id, *member.marks.get(UPGRADED_MEMBERS, ())},
-        config.get("memberIds", {}),
-    )
-    return [
-        row["host"]
-        for row in config["members"]
-        if not row.get("arbiterOnly") and ids.get(str(row["_id"])) not in upgraded
-    ]
-
-
 class OwnIndexes:
     """Records the index changes of a standalone that is still a member.
 
     Args:
-        config: The latest configuration of the replica set.
         commit: The last log index that the set is known to have committed.
         saved_index: The log index of the checkpoint.
         unsettled: The collections whose definitions have changed after `commit`.
     """
 
     def __init__(
-        self,
-        member: HardState,
-        config: Document,
-        commit: int,
-        saved_index: int,
-        unsettled: list[Collection],
+        self, member: HardState, commit: int, saved_index: int, unsettled: list[Collection]
     ) -> None:
         self._member, self._commit, self._saved_index = member, commit, saved_index
-        self._config, self._unsettled = config, unsettled
+        self._unsettled = unsettled
 
     def takes(self, c: Collection, change: Document) -> bool:
         """Store a catalog change and return True, unless it needs a log entry.
 
-        Raises IllegalOperation (20) if the set may have older members, or may yet discard the
-        collection's definition.
+        Raises IllegalOperation (20) if the set may yet discard the collection's definition.
         """
         if "spec" not in change:
             return "collMod" in change and encode(change["options"]) == encode(c.stored_options)
         spec = change["spec"]
         if is_constraint(spec) or is_constraint(change.get("before", {})):
             return False
-        if older := _older_members(self._member, self._config):
-            raise MongoError(
-                Code.ILLEGAL_OPERATION,
-                "version 0.8.0 and earlier stop replicating if the members' indexes differ, and "
-                f"this member has not seen a later version on {', '.join(older)}. Change the index "
-                "on the replica set's primary. Or upgrade all members, and run this one with "
-                f"--replSet until it has reached them. {TO_LEAVE_SET}",
-            )
         if c in self._unsettled:
             raise MongoError(
                 Code.ILLEGAL_OPERATION,

@@ -18,7 +18,6 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.log.entry import SessionPart
 from psdb_store.log.retry_images import AFTER, BEFORE, RetryImages
-from psdb_store.log.segments import WITH_RETRY_IMAGES
 from psdb_store.records.change_set import ChangeSet
 from psdb_store.records.changes import Changes
 from psdb_store.records.collection import Collection
@@ -151,9 +150,7 @@ class WriteUnit(RowWriter):
         session = None
         if lsid is not None and txn_number is not None:
             runs, images = pack_statements(self._statements), self.images
-            if images is not None and (
-                self._writer.entry_format < WITH_RETRY_IMAGES or not images.can_be_derived
-            ):
+            if images is not None and not images.can_be_derived:
                 both = RetryImages((BEFORE, AFTER), images.unchanged)
                 runs, images = both.added_to(runs, self._applied), None
             session = SessionPart(lsid, txn_number, runs, None, images)

@@ -34,7 +34,7 @@ PACKAGES: Final = (
     "psdb", "psdb_base", "psdb_configsvr", "psdb_query", "psdb_raft", "psdb_router", "psdb_server",
     "psdb_shardsvr", "psdb_store", "psdb_wire", "psdb_world",
 )  # fmt: skip
-_COPIED: Final = (".py", "prelude.js")
+_COPIED: Final = (".py", "backzone.zip", "prelude.js")
 _METADATA: Final = ".dist-info"
 _OFFSET_BYTES: Final = 8
 
@@ -218,18 +218,27 @@ def keeping_code() -> Iterator[None]:
     sys.meta_path[at:at] = [_Sources(roots, files, copy), _Libraries()]
 
 
-def worker_program(directory: str) -> str:
-    """Return the directory of a program for a child interpreter, in this process's version."""
+def read_data(path: Path) -> bytes:
+    """Return a data file of PSDB's packages, in this process's version."""
     sources = _installed()
-    if sources is None:
-        return directory
-    paths = tuple(path for path in sources.files if path.startswith(directory + os.sep))
-    return directory if all(map(sources.is_unchanged, paths)) else _extract(sources, paths).name
+    if sources is None or str(path) not in sources.files or sources.is_unchanged(str(path)):
+        return path.read_bytes()
+    return sources.read_copy(str(path))
 
 
-@cache
-def _extract(sources: _Sources, paths: tuple[str, ...]) -> tempfile.TemporaryDirectory[str]:
-    extracted = tempfile.TemporaryDirectory(prefix="psdb-worker-")
-    for path in paths:
-        Path(extracted.name, Path(path).name).write_bytes(sources.read_copy(path))
-    return extracted
+@contextmanager
+def worker_program(directory: str) -> Iterator[str]:
+    """Provide the directory of a program for a child interpreter, in this process's version.
+
+    A replaced program is extracted for each start, because `TMPDIR` may be emptied at any time.
+    """
+    sources = _installed()
+    prefix = directory + os.sep
+    paths = [path for path in sources.files if path.startswith(prefix)] if sources else []
+    if sources is None or all(map(sources.is_unchanged, paths)):
+        yield directory
+        return
+    with tempfile.TemporaryDirectory(prefix="psdb-worker-") as extracted:
+        for path in paths:
+            Path(extracted, Path(path).name).write_bytes(sources.read_copy(path))
+        yield extracted

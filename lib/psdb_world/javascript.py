@@ -50,7 +50,8 @@ class Slot:
         process = self._process
         if process is None or process.poll() is not None or heap_bytes != self._heap_bytes:
             self.kill()
-            process = self._start(heap_bytes)
+            with worker_program(_PROGRAM) as program:
+                process = self._start(program, heap_bytes)
         assert process.stdin is not None
         assert process.stdout is not None
         data = text.encode("utf-8", "surrogatepass")
@@ -81,14 +82,14 @@ class Slot:
         self.kill()
         self._worker.stop(timeout_seconds)
 
-    def _start(self, heap_bytes: int) -> subprocess.Popen[bytes]:
+    def _start(self, program: str, heap_bytes: int) -> subprocess.Popen[bytes]:
         if notice := optional.absence("quickjs"):
             raise ScriptError(notice)
         # The worker is isolated from the environment, so it cannot find QuickJS in PYTHONPATH.
         engine = find_spec("quickjs")
         packages = Path(engine.origin).parents[1].absolute() if engine and engine.origin else ""
         self._process = process = subprocess.Popen(  # noqa: S603 -- our own program
-            [sys.executable, "-I", worker_program(_PROGRAM), str(heap_bytes), packages],
+            [sys.executable, "-I", program, str(heap_bytes), packages],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

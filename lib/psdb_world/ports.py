@@ -12,6 +12,7 @@ a directory entry is not durable until `fsync_dir` on its directory has returned
 from __future__ import annotations
 
 import random
+import uuid
 from collections.abc import Awaitable, Callable, Generator
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
@@ -49,10 +50,7 @@ class Clock(Protocol):
 
 def as_version_4(data: bytes) -> bytes:
     """Return 16 bytes with the version and variant bits of a random UUID."""
-    raw = bytearray(data)
-    raw[6] = (raw[6] & 0x0F) | 0x40
-    raw[8] = (raw[8] & 0x3F) | 0x80
-    return bytes(raw)
+    return uuid.UUID(bytes=data, version=4).bytes
 
 
 class Random:

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import argparse
 import codecs
-import os
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 import psdb
 from psdb.tools.addresses import addresses_of
+from psdb_base.errors import MongoError
+from psdb_base.identifiers.addresses import split_address
+from psdb_server.diagnostics.control_groups import cores_available
 
 _AUTO_ROUTERS_MAX: Final = 8
 
@@ -52,8 +55,7 @@ def router_count(text: str) -> int:
         if not text.lstrip("-").isdecimal():
             raise argparse.ArgumentTypeError(f"invalid int value: {text!r}")
         return int(text)
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
-    return AutoRouterCount(min(cores or 1, _AUTO_ROUTERS_MAX))
+    return AutoRouterCount(min(cores_available(), _AUTO_ROUTERS_MAX))
 
 
 def port(text: str) -> int:
@@ -113,11 +115,11 @@ def encoding(name: str) -> str:
 
 def address(text: str) -> str:
     """Validate `host:port` or `set/host:port,…`."""
-    for part in text.rpartition("/")[2].split(","):
-        host, _, number = part.rpartition(":")
-        if not host or not number.isdigit():
-            raise argparse.ArgumentTypeError(f"bad address '{text}', expected HOST:PORT")
-    return text
+    with suppress(MongoError):
+        parts = text.rpartition("/")[2].split(",")
+        if all(part.endswith(f":{split_address(part)[1]}") for part in parts):
+            return text
+    raise argparse.ArgumentTypeError(f"bad address '{text}', expected HOST:PORT")
 
 
 def set_address(text: str) -> SetAddress:

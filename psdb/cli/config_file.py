@@ -69,8 +69,10 @@ def expanded(argv: list[str]) -> Translation:
     for role in _ROLES:
         if f"--{role}" in flags and role != argv[0]:
             raise ConfigError(f"sharding.clusterRole is {role}, but the command is psdb {argv[0]}")
-    if implies_auth(flags) and "--transitionToAuth" not in (*flags, *argv):
-        flags.append("--auth")
+    if "--asMongod" not in argv:
+        # Only the command line waives the login, because a file would waive it at every start.
+        overridden = "--auth" if "--noauth" in argv else "--noauth"
+        flags = [flag for flag in flags if flag != overridden]
     return Translation([argv[0], *flags, *argv[1:]], notices)
 
 
@@ -137,16 +139,6 @@ def _set_level(levels: dict[str, Any], path: list[str], value: Any) -> None:
         raise ConfigError("must be a component's verbosity, from -1 to 5")
     component = reduce(lambda parent, name: parent.setdefault(name, {}), path[:-1], levels)
     component["verbosity"] = int(value)
-
-
-def implies_auth(flags: list[str]) -> bool:
-    """Return whether the flags configure authentication between servers.
-
-    MongoDB then requires clients to authenticate too, even with `authorization: disabled`, unless
-    `transitionToAuth` is set.
-    """
-    mode = flag_value(flags, "--clusterAuthMode") or "keyFile"
-    return bool(flag_value(flags, "--keyFile")) or mode.lower() != "keyfile"
 
 
 def flag_value(argv: list[str], *names: str) -> str | None:

@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any, Final, TypeAlias
 
-from psdb.tools.transfer.text_encoding import detect_encoding
 from psdb_base import libraries
+from psdb_base.text_files import TextError, read_text_file
 
 Setting: TypeAlias = tuple[str, Any]
 """An option's dotted name with its text, a list of texts, or None; or a flag with its text."""
@@ -34,9 +33,8 @@ class ConfigError(Exception):
 def read_settings(path: str) -> list[Setting]:
     """Return the options in a file. Raises ConfigError if it is unreadable or ambiguous."""
     try:
-        data = Path(path).read_bytes()
-        text = data.decode(detect_encoding(data))
-    except (OSError, UnicodeDecodeError) as error:
+        text = read_text_file(path)
+    except (OSError, TextError) as error:
         raise ConfigError(f"cannot read the configuration file {path}: {error}") from None
     text = _PASTED.sub(lambda match: match[0].replace("\xa0", " "), text)
     try:

@@ -16,7 +16,7 @@ from psdb.cli.config_reader import ConfigError
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
 from psdb.cli.messages import print_error
 from psdb.cli.passwords import without_passwords
-from psdb.cli.server_options import DEFAULT_PORTS, add_servers, add_up
+from psdb.cli.server_options import DEFAULT_PORTS, add_servers, add_up, authenticates_servers
 from psdb.cli.tool_options import add_tools, resolve_watch
 from psdb.launch import first_user
 from psdb.launch.shape import Shape
@@ -117,7 +117,6 @@ def parse(
                 options, None if options.repair else stored_shape(Path(options.dbpath))
             )
             options.first_user = first_user.from_environment(os.environ)
-            options.auth = options.auth or options.first_user is not None
         if getattr(options, "mongodb_version", None) and hasattr(options, "parameters"):
             chosen = {mongodb_versions.PARAMETER: options.mongodb_version}
             options.parameters = (options.parameters or {}) | chosen
@@ -131,6 +130,7 @@ def parse(
             options.tls = tls_options.tls_options(options)
             if getattr(options, "notablescan", False):
                 options.parameters = {"notablescan": "true", **(options.parameters or {})}
+            _resolve_auth(options)
             _check_security(options)
             _check_topology(options)
             _check_process(options)
@@ -180,6 +180,15 @@ def _check_process(options: argparse.Namespace) -> None:
     has_own_logs = options.command == "up" and not shape_of(options).is_one_process
     if options.fork and not (options.shutdown or options.logpath or options.syslog or has_own_logs):
         raise ValueError("--fork has to be used with --logpath or --syslog")
+
+
+def _resolve_auth(options: argparse.Namespace) -> None:
+    """Enable the authentication that other options imply. `mongod` cannot waive it."""
+    if options.noauth and not options.asMongod:
+        return
+    has_administrator = getattr(options, "first_user", None) is not None
+    if has_administrator or (authenticates_servers(options) and not options.transitionToAuth):
+        options.auth = True
 
 
 def _check_security(options: argparse.Namespace) -> None:

@@ -8,7 +8,9 @@ from __future__ import annotations
 import argparse
 import contextvars
 import io
+import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,7 +21,6 @@ from psdb_base import optional
 
 if TYPE_CHECKING:
     from psdb.launch.shape import Shape
-    from psdb_base.documents.values import Document
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -39,9 +40,24 @@ def main(argv: list[str] | None = None) -> int:
     passwords.hide_passwords(arguments)
     options = parsing.parse(arguments, stored_shape=_stored_shape)
     if options.command in server_options.DEFAULT_PORTS:
-        return run_server(options, parsing.as_document(options, arguments), ["psdb", *arguments])
+        return run_server(options, ["psdb", *arguments], ["psdb", *arguments])
     # The tool's credentials are a context variable, and must not outlive this call.
-    return contextvars.copy_context().run(failures.run_tool, _dispatch_tool, options)
+    code = contextvars.copy_context().run(failures.run_tool, _dispatch_tool, options)
+    if argv is None and options.command in ("backup", "export", "import", "restore"):
+        _exit_at_once(code)
+    return code
+
+
+def _exit_at_once(code: int) -> None:
+    """End a tool that has closed its files and clients, unless its output cannot be flushed.
+
+    At a normal exit, PyMongo waits up to half a second for its sleeping threads, which doubles the
+    time of a small transfer.
+    """
+    with suppress(OSError):  # the interpreter reports it
+        for stream in filter(None, (sys.stdout, sys.stderr)):
+            stream.flush()
+        os._exit(code)
 
 
 def _stored_shape(dbpath: Path) -> Shape | None:
@@ -71,27 +87,30 @@ def _dispatch_tool(options: argparse.Namespace) -> int:
         return run(options)
 
 
-def run_server(options: argparse.Namespace, document: Document, command: list[str]) -> int:
+def run_server(options: argparse.Namespace, argv: list[str], command: list[str]) -> int:
     """Run a server subcommand.
 
-    `document` is the reply of `getCmdLineOpts`, and `command` the main module with its arguments.
+    `getCmdLineOpts` shows `argv`. `command` is the main module with its arguments.
     """
-    from psdb.cli import failures
+    from psdb.cli import failures, passwords
     from psdb.cli import options as parsing
 
     with importing_server():
-        from psdb.launch import daemon, data_directory, first_user, secured_mark
+        from psdb.launch import daemon, data_directory, first_user, secured_directory
 
     if options.shutdown:
         return daemon.shut_down(Path(options.dbpath))
     if options.repair:
         return EXIT_CANNOT_OPEN if failures.run_tool(_repair_dbpath, options) else 0
-    if refusal := secured_mark.refusal(options):
-        sys.stderr.write(f"Error: {refusal}\n")
+    try:
+        secured_directory.apply(options)
+    except ValueError as error:
+        sys.stderr.write(f"Error: {error}\n")
         return EXIT_BAD_OPTIONS
     needs_user = options.command == "up" and options.auth and options.first_user is None
-    if needs_user and not data_directory.has_data(Path(options.dbpath)):
+    if needs_user and first_user.can_prompt() and data_directory.lacks_users(Path(options.dbpath)):
         options.first_user = first_user.prompt()
+    document = parsing.as_document(options, []) | {"argv": passwords.without_passwords(argv)}
     shape = parsing.shape_of(options) if options.command == "up" else None
     has_children = shape is not None and not shape.is_one_process
     if sys.platform == "win32" and (has_children or options.fork or options.syslog):
@@ -164,7 +183,12 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
 
 def _run_recovery_tool(options: argparse.Namespace) -> int:
     if options.command == "backup":
-        return recovery.backup.backup(options.directory, options.uri, options.dbpath)
+        return recovery.backup.backup(
+            options.directory,
+            options.uri,
+            options.dbpath,
+            skips_external=options.skipExternalShards,
+        )
     if options.command == "restore":
         placement = recovery.new_cluster.Placement(
             options.address, options.port, options.externalShard

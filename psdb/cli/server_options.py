@@ -54,15 +54,17 @@ def add_servers(commands: Any) -> None:
             default="",
             help="name of this server's replica set",
         )
-        member.add_argument(
-            "--markSecured",
-            action="store_true",
-            help="mark the data directory, so that no server starts on it without --auth",
-        )
         member.add_argument(f"--{name}", action="store_true", help=argparse.SUPPRESS)
         member.add_argument("--noClusterRole", action="store_true", help=argparse.SUPPRESS)
         # Like the previous flag, this one reports no role, but `addShard` still accepts the server.
         member.add_argument("--unsharded", action="store_true", help=argparse.SUPPRESS)
+
+
+def authenticates_servers(options: argparse.Namespace) -> bool:
+    """Return whether a server has a key or a certificate with which it proves its membership."""
+    return bool(options.keyFile) or (
+        options.tls is not None and options.tls.membership != "keyFile"
+    )
 
 
 def add_set_parameter(parser: Any) -> None:
@@ -156,8 +158,9 @@ def _add_server(commands: Any, name: str, summary: str) -> argparse.ArgumentPars
     add_set_parameter(parser)
     parser.add_argument("--supervised", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--faults", action="store_true", help=argparse.SUPPRESS)
-    for flag in ("--noauth", "--nounixsocket"):  # these request what PSDB does by default
-        parser.add_argument(flag, action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument("--asMongod", action="store_true", help=argparse.SUPPRESS)
+    # This requests what PSDB does by default.
+    parser.add_argument("--nounixsocket", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--enableMajorityReadConcern", choices=("true",), help=argparse.SUPPRESS)
     _add_network(parser, DEFAULT_PORTS[name])
     _add_process(parser)
@@ -268,10 +271,15 @@ def _add_security(parser: argparse.ArgumentParser) -> None:
         "--auth", action="store_true", help="require clients to authenticate, and enforce roles"
     )
     group.add_argument(
+        "--noauth",
+        action="store_true",
+        help="serve clients without a login for this start, despite a key file or a secured "
+        "directory; servers still use their key",
+    )
+    group.add_argument(
         "--keyFile",
         metavar="FILE",
-        help="shared key with which servers authenticate to each other; unlike in mongod, this "
-        "flag does not imply --auth",
+        help="shared key with which servers authenticate to each other; implies --auth",
     )
     group.add_argument(
         "--transitionToAuth",
@@ -301,6 +309,12 @@ def _add_storage(parser: argparse.ArgumentParser, dbpath: str) -> None:
     group.add_argument(
         "--dbpath", default=dbpath, metavar="DIR", help="data directory (default: %(default)s)"
     )
+    group.add_argument(
+        "--markSecured",
+        action="store_true",
+        help="mark --dbpath as secured even without a user or a key, and also as mongod",
+    )
+    parser.set_defaults(marks_at_first_user=False)
     group.add_argument(
         "--repair", action="store_true", help="run psdb repair on --dbpath, and exit"
     )

@@ -10,6 +10,7 @@ from psdb.cli import argument_types as types
 from psdb.cli.tls_options import add_tool_flags
 from psdb.cli.transfer_options import add_dbpath
 from psdb.tools.addresses import Addresses, addresses_of
+from psdb_base.identifiers.addresses import join_address
 
 _SCRIPT_SUFFIXES: Final = (".js", ".mongodb")
 
@@ -70,6 +71,7 @@ def _addresses(address: str | None, host: str | None, port: int | None) -> Addre
     if ":" in set_name:
         raise ValueError("give a connection string without --host")
     if port is not None:
-        hosts = ",".join(f"{one.removesuffix(f':{port}')}:{port}" for one in hosts.split(","))
+        names = (one.removesuffix(f":{port}").strip("[]") for one in hosts.split(","))
+        hosts = ",".join(join_address(name, port) for name in names)
     query = urlencode({"replicaSet": set_name}) if set_name else ""
     return addresses_of(f"{hosts}/{address or ''}?{query}")

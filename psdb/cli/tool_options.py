@@ -288,7 +288,14 @@ def _add_backup_and_restore(commands: Any) -> None:
         default=DEFAULT_URI,
         help="connection string of a running server (default: %(default)s)",
     )
-    source.add_argument("--dbpath", metavar="DIR", help="data directory of a stopped server")
+    source.add_argument(
+        "--dbpath", metavar="DIR", help="data directory of a stopped server, or of psdb.open"
+    )
+    backup.add_argument(
+        "--skipExternalShards",
+        action="store_true",
+        help="exit with 0 although the backup lacks the databases of external shards",
+    )
     add_tool_flags(backup)
 
     restore = _add_tool(commands, "restore", "restore a backup into a new data directory")
@@ -438,8 +445,16 @@ def _add_sync(commands: Any) -> None:
     parser.add_argument(
         "--writesStopped",
         action="store_true",
-        help="copy once without following a change stream; the source must receive no writes",
+        help="state that the source receives no writes: a new sync copies once, without a change "
+        "stream, and commit does not block the source",
     )
+    for name, text in (
+        ("allowUnmatched", "start although an --include, --omit or --mask matches nothing yet"),
+        ("allowLateWrites", "commit or reverse although users such as root bypass the write block"),
+        ("blockSource", "commit a copy with --mask or --omit, and block the source's writes"),
+        ("keepSourceOpen", "commit while the source continues to receive writes"),
+    ):
+        parser.add_argument(f"--{name}", action="store_true", help=text)
     parser.add_argument("--reverse", action="store_true", help="same as the reverse action")
     parser.add_argument("--json", action="store_true", help="print the status as JSON")
 

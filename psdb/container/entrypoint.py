@@ -56,8 +56,9 @@ def main(
             are_empty = empty_credentials.remove()
             root = first_user.from_environment(os.environ)
             # `psdb up` reads the variables itself.
-            if root is not None and arguments[1] != "up" and "--auth" not in arguments:
-                arguments = [*arguments, "--auth"]
+            is_waived = "--noauth" in arguments and "--asMongod" not in arguments
+            if root is not None and arguments[1] != "up" and not is_waived:
+                arguments += [] if "--auth" in arguments else ["--auth"]
             if code := _prepare_server(arguments, root, directory, has_empty_root=are_empty):
                 return code
         elif arguments[0] == "psdb" and (output := _prepare_tool(arguments[1:])):
@@ -103,7 +104,7 @@ def _prepare_server(
     # The server prints the notices.
     options = parse(arguments[1:], notify=False, stored_shape=stored_shape)
     _check_topology(options)
-    user.become_for_server(arguments, options, directory)
+    user.become_for_server(options)
     dbpath = None if options.command == "router" else Path(options.dbpath)
     empty_credentials.check(dbpath, are_empty=has_empty_root, has_auth=bool(root or options.auth))
     if options.repair or options.shutdown:

@@ -1,8 +1,9 @@
 #!/usr/bin/env -S python3 -IS
-"""The image's health check, installed as `psdb-healthcheck [HOST:PORT]`.
+"""The image's health check, installed as `psdb-healthcheck [--ready] [HOST:PORT]`.
 
 It runs every few seconds, and imports would be most of its CPU time. It is therefore a single file
-that needs neither PSDB nor `site`.
+that needs neither PSDB nor `site`. For the same reason it searches the replies for encoded fields,
+instead of decoding them. `--ready` makes the checks of `psdb ping --ready`.
 
 Without an argument it reads the file that `PSDB_HEALTHCHECK_FILE` names. That holds the address,
 and with TLS also a certificate's path and password, separated by NUL. It is empty during
@@ -14,24 +15,47 @@ import socket
 import sys
 
 VARIABLE = "PSDB_HEALTHCHECK_FILE"
-_COMMAND = b"\x1e\0\0\0\x10ping\0\1\0\0\0\2$db\0\6\0\0\0admin\0\0"
-_HEADER = (21 + len(_COMMAND), 1, 0, 2013, 0)  # length, request id, response to, OP_MSG, flags
+_PING = b"\x10ping\0\1\0\0\0\2$db\0\6\0\0\0admin\0"
+_HELLO = b"\x10hello\0\1\0\0\0\2$db\0\6\0\0\0admin\0"
+_FIND_SHARD = b"\2find\0\7\0\0\0shards\0\x10limit\0\1\0\0\0\2$db\0\7\0\0\0config\0"
 _OK = b"\1ok\0\0\0\0\0\0\0\xf0\x3f"
+_SERVING = (b"\x08isWritablePrimary\0\1", b"\x08secondary\0\1", b"\x08arbiterOnly\0\1")
+_ROUTER = b"\2msg\0\x09\0\0\0isdbgrid\0"
+_UNAUTHORIZED = b"\x10code\0\x0d\0\0\0"
+_NO_DOCUMENTS = b"\4firstBatch\0\5\0\0\0\0"
 _PROBE_ADDRESS = b"127.0.27.17"  # as in psdb_base.identifiers.addresses
 _TIMEOUT_SECONDS = 5
 
 
 def check(arguments: list[str]) -> int:
     """Ping the container's server and return the exit code."""
-    address, *credentials = arguments or _recorded()
+    find_problem = _why_unready if "--ready" in arguments else _why_unresponsive
+    address, *credentials = [word for word in arguments if word != "--ready"] or _recorded()
     try:
-        if _OK in _ping(address, credentials):
+        with _connect(address, credentials) as connection:
+            problem = find_problem(connection)
+        if problem is None:
             return 0
-        problem = "the ping failed"
     except (OSError, ValueError) as error:
         problem = f"{address}: {error}" if address else "the data directory is being initialized"
     sys.stderr.write(f"psdb: {problem}\n")
     return 1
+
+
+def _why_unresponsive(connection: socket.socket) -> str | None:
+    return None if _OK in _run(connection, _PING) else "the ping failed"
+
+
+def _why_unready(connection: socket.socket) -> str | None:
+    hello = _run(connection, _HELLO)
+    if not any(field in hello for field in _SERVING):
+        return "neither primary nor secondary yet"
+    if _ROUTER not in hello:
+        return None
+    shards = _run(connection, _FIND_SHARD)
+    if _OK not in shards:  # with authentication, the shards cannot be checked
+        return None if _UNAUTHORIZED in shards else "the config servers do not answer"
+    return "the cluster has no shards yet" if _NO_DOCUMENTS in shards else None
 
 
 def _recorded() -> list[str]:
@@ -47,17 +71,22 @@ def _recorded() -> list[str]:
         return ["127.0.0.1:27017"]
 
 
-def _ping(address: str, credentials: list[str]) -> bytes:
+def _connect(address: str, credentials: list[str]) -> socket.socket:
     host, _, port = address.rpartition(":")
     # A host given as bytes does not load the IDNA codec.
     target = (host.strip("[]").encode(), int(port))
     source = (_PROBE_ADDRESS, 0) if host == "127.0.0.1" and sys.platform == "linux" else None
     server = socket.create_connection(target, _TIMEOUT_SECONDS, source)  # type: ignore[arg-type]
-    with _with_tls(server, *credentials) if credentials else server as connection:
-        header = b"".join(field.to_bytes(4, "little") for field in _HEADER)
-        connection.sendall(header + b"\0" + _COMMAND)
-        with connection.makefile("rb") as reply:
-            return reply.read(max(0, int.from_bytes(reply.read(4), "little") - 4))
+    return _with_tls(server, *credentials) if credentials else server
+
+
+def _run(connection: socket.socket, elements: bytes) -> bytes:
+    size = len(elements) + 5
+    header = (21 + size, 1, 0, 2013, 0)  # length, request id, response to, OP_MSG, flags
+    body = size.to_bytes(4, "little") + elements + b"\0"
+    connection.sendall(b"".join(field.to_bytes(4, "little") for field in header) + b"\0" + body)
+    with connection.makefile("rb") as reply:
+        return reply.read(max(0, int.from_bytes(reply.read(4), "little") - 4))
 
 
 def _with_tls(server: socket.socket, certificate: str, password: str) -> socket.socket:

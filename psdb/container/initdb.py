@@ -28,7 +28,7 @@ from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.cli.messages import error_summary, print_error
 from psdb.cli.options import shape_of
 from psdb.cli.server_options import DEFAULT_PORTS, STORAGE_FLAGS
-from psdb.container.scripts import run_all
+from psdb.container.scripts import ScriptError, run_all
 from psdb.launch import activity, data_directory, first_user
 from psdb.launch.activity import Patience
 from psdb.launch.child_arguments import tuning_flags, value_flags
@@ -81,7 +81,7 @@ def initialize(
             if not watcher.wait(watcher.started, "startup") or not watcher.uri:
                 return max(server.wait(), EXIT_FAILED)
             _populate(watcher.uri, root, scripts, environment)
-        except (OSError, PyMongoError, subprocess.CalledProcessError) as error:
+        except (OSError, PyMongoError, ScriptError) as error:
             print_error(
                 f"{error_summary(error)}\nInitialization is incomplete: "
                 f"delete the contents of {options.dbpath} before the next start"
@@ -105,7 +105,8 @@ def _temporary_server(options: argparse.Namespace, replica_set: str | None) -> l
     stores_port = replica_set is not None or options.command == "up"
     use_mongod_port = options.port in DEFAULT_PORTS.values() and not stores_port
     arguments = [options.command, "--port", str(MONGOD_PORT if use_mongod_port else options.port)]
-    arguments += value_flags(options, "dbpath", *STORAGE_FLAGS) + tuning_flags(options)
+    arguments += ["--noauth", *value_flags(options, "dbpath", *STORAGE_FLAGS)]
+    arguments += tuning_flags(options)
     with suppress(KeyFileError):  # a script may be about to create the file
         if options.keyFile and read_keys(options.keyFile):
             arguments += value_flags(options, "keyFile")

@@ -1,8 +1,8 @@
 """Privilege dropping: servers do not run as root, even if root owns the mounted volume.
 
-The image has two users: `mongodb`, as in MongoDB's image, and `psdb`, as in earlier releases. Key
-files and volumes have been prepared for either, so a program runs as the one who can use its files.
-Files outside the volume decide first, because only the volume can be given to the other user.
+The image has two users: `mongodb`, as in MongoDB's image, and `psdb`. A program runs as `psdb` if
+that user owns files in its volume, so that `--user psdb` can still open them. Otherwise it runs as
+`mongodb`.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import os
 import pwd
+import shlex
 import stat
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -21,7 +22,6 @@ from psdb.cli.options import shape_of
 from psdb.launch import cluster_file, data_directory
 
 NAMES: Final = ("mongodb", "psdb")
-_SECRETS: Final = Path("/run/secrets")
 _READERS: Final = frozenset({"backup", "journal", "--dry-run"})
 """The arguments that identify a tool which promises to change nothing in a data directory."""
 
@@ -36,12 +36,9 @@ class User(NamedTuple):
         status = _existing(path).stat()
         return cls(status.st_uid, status.st_gid)
 
-    def denials(self, paths: Iterable[Path], access: int) -> int:
-        """Count the paths that this user cannot use, according to their modes."""
-        return sum(
-            not (self._may(path, access) and all(self._may(one, os.X_OK) for one in path.parents))
-            for path in paths
-        )
+    def can_use(self, path: Path, access: int) -> bool:
+        """Return whether the modes of a path and of its parents allow an access."""
+        return self._may(path, access) and all(self._may(one, os.X_OK) for one in path.parents)
 
     def _may(self, path: Path, access: int) -> bool:
         try:
@@ -52,10 +49,11 @@ class User(NamedTuple):
         return status.st_mode >> shift & access == access
 
 
-def become_for_server(arguments: list[str], options: argparse.Namespace, scripts: Path) -> None:
+def become_for_server(options: argparse.Namespace) -> None:
     """Make one of the image's users the owner of a server's directory, and switch to that user.
 
-    Raises like `data_directory.require_whole`, before any change, if the server would refuse it.
+    Raises like `data_directory.require_whole`, before any change, if the server would refuse it,
+    or ValueError if the user could not read one of the server's files.
     """
     if not _image_users():
         return
@@ -68,9 +66,14 @@ def become_for_server(arguments: list[str], options: argparse.Namespace, scripts
         # A root without CAP_DAC_OVERRIDE, or on NFS, can neither verify nor take over such data.
         _switch_to(owner)
         return
-    read = [*_named_files([*arguments, *vars(options).values()]), *_tree(scripts), *_tree(_SECRETS)]
-    written = [_existing(Path(name)) for name in (options.logpath, options.pidfilepath) if name]
-    user = _choose(read, written, volume)
+    user = _user_of(volume)
+    for path in _server_files(options):
+        if path not in volume and not user.can_use(path, os.R_OK):
+            remedy = shlex.join(["chown", f"{user.uid}:{user.gid}", str(path)])
+            raise ValueError(
+                f"the server runs as UID {user.uid}, which cannot read {path}. Run `{remedy}`, or "
+                "its equivalent on the host, and let that user enter the file's directory"
+            )
     if _foreign(volume, user):
         if options.repair or options.shutdown or cluster_file.is_unfinished(volume[0]):
             data_directory.check_readable(volume[0])
@@ -88,14 +91,14 @@ def become_for_tool(arguments: list[str], directory: Path | None, output: Path |
     if not _image_users():
         return
     volume = _tree(directory) if directory else []
-    read = list(_named_files(arguments))
-    user = User.owner_of(output) if output else _choose(read, [], volume)
+    user = User.owner_of(output) if output else _user_of(volume)
     if directory and not output and _READERS.isdisjoint(arguments):
         with suppress(data_directory.DirectoryError):  # the tool reports it
             data_directory.check_readable(directory)
             directory.mkdir(parents=True, exist_ok=True)
             user = _take(_tree(directory), user)
-    if user.uid and not _foreign(volume, user) and not user.denials(read, os.R_OK):
+    can_read = all(user.can_use(path, os.R_OK) for path in _named_files(arguments))
+    if user.uid and not _foreign(volume, user) and can_read:
         _switch_to(user)
 
 
@@ -132,20 +135,23 @@ def _image_users() -> list[User]:
     return [known[name] for name in NAMES] if is_root_of_image else []
 
 
-def _choose(read: list[Path], written: list[Path], volume: list[Path]) -> User:
-    def obstacles(user: User) -> tuple[int, int]:
-        outside = user.denials(set(read) - set(volume), os.R_OK)
-        outside += user.denials(set(written) - set(volume), os.W_OK)
-        return outside, user.denials(volume, os.W_OK)
-
-    return min(_image_users(), key=obstacles)
+def _user_of(volume: list[Path]) -> User:
+    users = _image_users()
+    owners = {path.lstat().st_uid for path in volume[1:]}  # the image's own directory is psdb's
+    return users[-1] if users[-1].uid in owners else users[0]
 
 
-def _named_files(values: Iterable[object]) -> Iterator[Path]:
+def _server_files(options: argparse.Namespace) -> list[Path]:
+    """Return the configuration file, the key file and the certificates of a server."""
+    names = (name for name in vars(options) if name == "config" or name.endswith("File"))
+    return [Path(path).resolve() for name in names if (path := getattr(options, name))]
+
+
+def _named_files(values: Iterable[str]) -> Iterator[Path]:
     """Yield what arguments and `*_FILE` variables name, with the entries of directories."""
     variables = [value for name, value in os.environ.items() if name.endswith("_FILE")]
     for value in (*values, *variables):
-        if isinstance(value, str) and value:
+        if value:
             with suppress(OSError):  # most values are no paths
                 path = Path(value.partition("=")[2] or value).resolve(strict=True)
                 yield path
@@ -181,7 +187,7 @@ def _take(volume: list[Path], user: User) -> User:
     if not volume or (owner := User.owner_of(volume[0])).uid == user.uid:
         return user
     own = [path for path in volume if path.name != "lost+found"]
-    if not user.denials(_foreign(own, user), os.W_OK):
+    if all(user.can_use(path, os.W_OK) for path in _foreign(own, user)):
         return user
     print_error(f"cannot change the owner of {volume[0]}; running as its owner, UID {owner.uid}")
     return owner

@@ -23,7 +23,7 @@ from psdb.dashboard.data import (
     schema,
     slow_operations,
 )
-from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.errors import HOW_TO_WRITE, BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 
@@ -45,7 +45,7 @@ def describe_session(session: Session, _request: Document) -> Document:
 def stop_operation(session: Session, request: Document) -> Document:
     """Kill a running operation with `killOp`."""
     if not session.may_write:
-        raise BadRequestError("this dashboard is read-only: start it with --allowWrites")
+        raise BadRequestError(f"this dashboard is read-only: {HOW_TO_WRITE}")
     opid = request.get("opid")
     if not isinstance(opid, int | str) or isinstance(opid, bool):
         raise BadRequestError("an operation id is required")

@@ -23,7 +23,10 @@ async def serve_until(stopped: asyncio.Event, options: argparse.Namespace, uri: 
         arguments += ["--allowWrites"]
     if options.tlsMode not in (None, "allowTLS", "disabled"):
         arguments += ["--tls", "--tlsAllowInvalidHostnames"]  # it connects by IP address
-        for flag in ("tlsCAFile", "tlsCertificateKeyFile", "tlsCertificateKeyFilePassword"):
+        flags = ["tlsCAFile"]
+        if not options.tlsAllowConnectionsWithoutCertificates:  # visitors then need the token
+            flags += ["tlsCertificateKeyFile", "tlsCertificateKeyFilePassword"]
+        for flag in flags:
             if getattr(options, flag):
                 arguments += [f"--{flag}={getattr(options, flag)}"]
     process = await asyncio.create_subprocess_exec(

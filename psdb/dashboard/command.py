@@ -53,7 +53,7 @@ def run(options: argparse.Namespace) -> int:
 def _anonymous_options(options: argparse.Namespace) -> Document:
     """Return the client options of a browser that has not logged in.
 
-    A directory without users is as open as under `psdb up --dashboard`.
+    No one could log in to a directory without users, so the token then stands for its owner.
     """
     if options.served_directory is not None:
         with direct_client(options.addresses[0], _TIMEOUT_MS) as client:

@@ -1,8 +1,9 @@
 """Login sessions of the dashboard.
 
 Each session queries the cluster with its user's credentials, so the cluster enforces that user's
-roles. If the cluster requires no authentication, all browsers share one anonymous session,
-which may edit data only in requests that carry the edit token.
+roles. If the cluster requires no authentication, all browsers share one anonymous session, and a
+login proves nothing. Only requests with the token may then change anything. They alone may read,
+too, if the dashboard connects with a credential of its own: a certificate, or a directory's owner.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure, PyMongoError
 
 from psdb.cli.messages import error_summary
-from psdb.dashboard.errors import BadRequestError, LoginRequiredError
+from psdb.dashboard.errors import BadRequestError, LoginRequiredError, TokenRequiredError
 from psdb.dashboard.monitoring.cluster_monitor import ClusterMonitor
 from psdb.dashboard.monitoring.operation_rows import APP_NAME
 from psdb_base.documents.values import Document
@@ -64,9 +65,9 @@ class Sessions:
 
     Args:
         seeds: The cluster's seed addresses.
-        tls_options: The TLS arguments of every `MongoClient`.
+        options: The `MongoClient` arguments of the anonymous session. A login adds its own.
         secrets: Returns the given number of cryptographically secure random bytes.
-        may_write: Whether the anonymous session may write.
+        may_write: Whether the anonymous session may write in requests with the token.
         clock: Returns monotonic seconds.
 
     Attributes:
@@ -76,7 +77,7 @@ class Sessions:
     def __init__(
         self,
         seeds: list[str],
-        tls_options: Document,
+        options: Document,
         secrets: Callable[[int], bytes],
         *,
         may_write: bool,
@@ -85,16 +86,26 @@ class Sessions:
         self._seeds = seeds
         self._secrets = secrets
         self.edit_token = secrets(24).hex()
-        self._tls_options = tls_options
+        self._options = options
+        self._has_credential = "username" in options or "tlsCertificateKeyFile" in options
         self._clock = clock
-        self._anonymous = Session(ClusterMonitor(seeds, tls_options), may_write)
+        self._anonymous = Session(ClusterMonitor(seeds, options), may_write)
         self._logins: dict[str, _Login] = {}
         self._lock = threading.Lock()
         self._stopping = threading.Event()
         threading.Thread(target=self._run, name="sessions", daemon=True).start()
 
     def find(self, token: str, edit_token: str = "") -> Session:
-        """Return the token's session, else the anonymous one, else raise LoginRequiredError."""
+        """Return a request's session. Raises LoginRequiredError or TokenRequiredError."""
+        if self._anonymous.monitor.requires_login:
+            return self._find_login(token)
+        if hmac.compare_digest(self.edit_token.encode(), edit_token.encode()):
+            return replace(self._anonymous, may_edit=True)
+        if self._has_credential:
+            raise TokenRequiredError
+        return replace(self._anonymous, may_write=False)
+
+    def _find_login(self, token: str) -> Session:
         now = self._clock()
         with self._lock:
             for known, login in self._logins.items():
@@ -103,15 +114,12 @@ class Sessions:
                 ):
                     login.last_used = now
                     return login.session
-        if self._anonymous.monitor.requires_login:
-            raise LoginRequiredError
-        may_edit = hmac.compare_digest(self.edit_token.encode(), edit_token.encode())
-        return replace(self._anonymous, may_edit=may_edit)
+        raise LoginRequiredError
 
     def log_in(self, request: Document) -> str:
         """Open a session and return its token. Raises BadRequestError if authentication fails."""
         options = {
-            **self._tls_options,
+            **self._options,
             "username": str(request.get("user") or ""),
             "password": str(request.get("password") or ""),
             "authSource": str(request.get("source") or "admin"),

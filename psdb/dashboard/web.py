@@ -19,7 +19,12 @@ from pymongo.errors import ConnectionFailure, PyMongoError, WriteError
 from psdb.cli.messages import error_summary
 from psdb.dashboard.api import CALLS, DOWNLOADS, EDIT_CALLS, UPLOADS
 from psdb.dashboard.data import files
-from psdb.dashboard.errors import BadRequestError, LoginRequiredError, ReadOnlyError
+from psdb.dashboard.errors import (
+    BadRequestError,
+    LoginRequiredError,
+    ReadOnlyError,
+    TokenRequiredError,
+)
 from psdb.dashboard.origins import OriginPolicy
 from psdb.dashboard.sessions import Session, Sessions
 from psdb.tools.transfer.errors import TransferError
@@ -30,6 +35,7 @@ from psdb_base.errors import MongoError
 BODY_BYTES_MAX: Final = 1_000_000
 _BLOCK_BYTES: Final = 2**16
 _READ_ONLY: Final = "this dashboard is read-only: open the editing URL that PSDB printed at startup"
+_PRIVATE: Final = "this dashboard is private: open the editing URL that PSDB printed at startup"
 _ALLOW_HOST_HINT: Final = "use psdb dashboard --allowHost to add it"
 _PAGE: Final = Path(__file__).parent / "page"
 _CONTENT_TYPES: Final = {
@@ -194,6 +200,8 @@ class _Handler(BaseHTTPRequestHandler):
             handle()
         except ReadOnlyError:
             self._send_error(HTTPStatus.FORBIDDEN, _READ_ONLY)
+        except TokenRequiredError:
+            self._send_error(HTTPStatus.FORBIDDEN, _PRIVATE, needsToken=True)
         except MongoError as error:
             self._send_error(HTTPStatus.BAD_REQUEST, error.message)
         except LoginRequiredError:
@@ -222,8 +230,8 @@ class _Handler(BaseHTTPRequestHandler):
                 return value
         return ""
 
-    def _send_error(self, status: HTTPStatus, message: str) -> None:
-        self._send(status, "application/json", json.dumps({"error": message}).encode())
+    def _send_error(self, status: HTTPStatus, message: str, **fields: Any) -> None:
+        self._send(status, "application/json", json.dumps({"error": message, **fields}).encode())
 
     def _send_json(self, document: Document, token: str | None = None) -> None:
         """Send a reply. A token sets the session cookie, and an empty token deletes it."""

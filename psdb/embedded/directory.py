@@ -60,7 +60,7 @@ class Endpoint(NamedTuple):
     lease_port: int
     lease_request: str
     lease_reply: str
-    mongodb_version: str = "8.3"  # the servers of earlier releases publish none
+    mongodb_version: str = "8.3"
     tool_request: str = ""
     reader_password: str = ""
     is_writable: bool = True
@@ -73,8 +73,7 @@ class Endpoint(NamedTuple):
 
     @property
     def reader_uri(self) -> str:
-        """Equals `uri` for the server of an earlier release, which has no such user."""
-        return self._uri_of(READER, self.reader_password) if self.reader_password else self.uri
+        return self._uri_of(READER, self.reader_password)
 
     def _uri_of(self, user: str, password: str) -> str:
         return (

@@ -139,6 +139,11 @@ def acquire(
     except OSError as error:
         where = "a temporary database" if path is None else path
         raise OpenError(f"cannot open {where}: {error.strerror or error}") from error
+    if not lease.endpoint.reader_password:
+        lease.release()
+        raise OpenError(
+            f"an earlier release is serving {directory}; close the programs that use it"
+        )
     if version is not None and lease.endpoint.mongodb_version != wanted:
         lease.release()
         raise OpenError(
@@ -156,9 +161,6 @@ def for_client(
 ) -> Lease:
     """Return the lease of a client of `psdb.open`."""
     lease = acquire(path, meanwhile, version, (TOOL, EXISTING, READ_ONLY) if read_only else ())
-    if read_only and not lease.endpoint.reader_password:
-        lease.release()
-        raise OpenError(f"cannot open {path} read-only while an earlier release is serving it")
     for warning in lease.endpoint.warnings:
         warnings.warn(warning, stacklevel=3)
     return lease

@@ -1,6 +1,7 @@
-"""The startup warning of a server that has users but does not require authentication.
+"""The startup warnings of a server whose users and access control do not match.
 
-Such a server looks protected, because clients can log in, although any client has full access.
+A server with users but without authentication looks protected, because clients can log in, although
+any client has full access. In the opposite case, it refuses every request.
 """
 
 from __future__ import annotations
@@ -17,13 +18,18 @@ if TYPE_CHECKING:
 
 MESSAGE: Final = (
     "Users exist, but authentication is not enforced: any client has full access without a "
-    "password. Restart with --auth (--keyFile alone does not enable it)"
+    "password. Restart with --auth"
+)
+NO_USER: Final = (
+    "Authentication is enforced, but no user exists, so clients can do nothing but create the "
+    "first one, from this machine. Any local program may do that. Run createUser now, or restart "
+    "with MONGO_INITDB_ROOT_USERNAME and MONGO_INITDB_ROOT_PASSWORD"
 )
 _RETRY_SECONDS: Final = 1.0
 
 
-def print_warning() -> None:
-    print_error(f"WARNING: {MESSAGE}")
+def print_warning(message: str = MESSAGE) -> None:
+    print_error(f"WARNING: {message}")
 
 
 async def warn_if_users_exist(node: Node, *, to_stderr: bool) -> bool:

@@ -19,7 +19,9 @@ def command_line(options: argparse.Namespace, layout: Layout, process: Process) 
     arguments += ["--logpath", str(layout.log(process))]
     arguments += ["--bind_ip_all"] if options.bind_ip_all else ["--bind_ip", options.bind_ip]
     arguments += value_flags(options, "keyFile") + tls_options.arguments_of(options)
-    arguments += _switches(options, "auth", "transitionToAuth")
+    # The cluster's key alone requires no login, and the supervisor has consulted the marks.
+    arguments += ["--auth", *_switches(options, "asMongod")] if options.auth else ["--noauth"]
+    arguments += _switches(options, "transitionToAuth")
     if options.auth and not _needs_localhost_exception(options, layout, process):
         # This precedes the user's parameters, so that an explicit value overrides it.
         arguments += ["--setParameter", f"{_LOCALHOST_EXCEPTION}=false"]
@@ -31,7 +33,7 @@ def command_line(options: argparse.Namespace, layout: Layout, process: Process) 
         return [*arguments, "--configdb", layout.set_address("config")]
     if not layout.of_role("router"):
         arguments.append("--unsharded")
-    arguments += value_flags(options, *STORAGE_FLAGS)
+    arguments += value_flags(options, *STORAGE_FLAGS) + _switches(options, "markSecured")
     if options.cacheSizeMB is None and options.wiredTigerCacheSizeGB is None:
         roles = [server.role for server in layout.processes]
         arguments += ["--cacheSizeMB", str(cache_size.of_member(process.role, roles))]

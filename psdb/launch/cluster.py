@@ -93,6 +93,7 @@ class LocalCluster:
             router = LocalRouter(world, LOCAL_ROUTER_COMMANDS, *arguments)
             followed = list(PARAMETERS)
             router.attach(self.config, self.shard, SHARD_NAME)
+        router.local_members = self.members
         for name in followed:  # clients cannot reach the members to set it there
             router.parameters.followers[name] = [member.parameters for member in self.members]
         return router

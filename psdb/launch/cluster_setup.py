@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from psdb.cli.messages import format_duration
-from psdb.launch import first_user
+from psdb.launch import disk_room, first_user
 from psdb.launch.layout import Layout
 from psdb.launch.setup_steps import HELLO, SetPlan, SetupSteps, member_rows
 from psdb_base.documents.values import Document
@@ -107,8 +107,15 @@ class ClusterBootstrap:
                 if loop.time() >= due:
                     due = loop.time() + _REPORT_SECONDS
                     elapsed = format_duration(loop.time() - started)
-                    report(f"{voters} of {members} members of {name} have its data ({elapsed})")
+                    line = f"{voters} of {members} members of {name} have its data ({elapsed})"
+                    shortage = self._shortage(name)
+                    report(f"{line}; {shortage}" if shortage else line)
                 await asyncio.sleep(_COPY_POLL_SECONDS)
+
+    def _shortage(self, name: str) -> str | None:
+        """Describe the lack of room for a set's copies. The disk may have filled meanwhile."""
+        first, *others = map(self._layout.directory, self._layout.replica_sets()[name])
+        return disk_room.shortage(self._layout.dbpath, {first: len(others)}, others)
 
     async def _count_voters(self, name: str) -> tuple[int, int] | None:
         """Return how many members of a set vote, and how many are configured to."""

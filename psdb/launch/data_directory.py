@@ -21,6 +21,7 @@ from msgspec import Struct, field
 
 from psdb.launch import cluster_file, roster
 from psdb.launch.key_file import is_key
+from psdb_base.errors import MongoError
 from psdb_store.damaged_member import healable_membership
 from psdb_store.errors import StorageDamagedError, in_use
 from psdb_store.files import inventory
@@ -351,10 +352,28 @@ def _check_deployment(found: Classification) -> None:
 
 def has_shards(config: Inventory | None) -> bool:
     """Return whether a config server has ever registered a shard."""
-    if config is None:
+    return config is not None and _has_created(config, "config.shards")
+
+
+def lacks_users(directory: Path) -> bool:
+    """Return whether the deployment of `psdb up` in a directory is known never to have had a user.
+
+    It reads the journals, and leaves the report of any fault to the server.
+    """
+    try:
+        kind: Kind = "processes" if contains(directory, "processes") else "one process"
+        sets = by_set(member_names(directory, kind), kind)
+        names = sets.get(CONFIG) or [name for names in sets.values() for name in names]
+        paths = (str(directory / name) for name in names if contains(directory / name, "server"))
+        members = (asyncio.run(inventory.take_inventory(DISK, path)) for path in paths)
+        return not any(_has_created(member, "admin.system.users") for member in members)
+    except (MongoError, OSError):
         return False
-    has_entry = any(b'"ns":"config.shards"' in line for line in config.journal.lines)
-    return has_entry or any(row["ns"] == "config.shards" for row in config.manifest["collections"])
+
+
+def _has_created(member: Inventory, ns: str) -> bool:
+    has_entry = any(b'"ns":"%b"' % ns.encode() in line for line in member.journal.lines)
+    return has_entry or any(row["ns"] == ns for row in member.manifest["collections"])
 
 
 def shard_identities(directory: Path, member: Inventory) -> list[bytes]:

@@ -2,7 +2,7 @@
 
 The credentials come from `MONGO_INITDB_ROOT_USERNAME` and `MONGO_INITDB_ROOT_PASSWORD` (or from
 files named by their `_FILE` variants), as in MongoDB's container image. These variables imply
-`--auth`. Without them, `psdb up --auth` prompts for the credentials of a new cluster.
+`--auth`. Without them, `psdb up --auth` prompts for the credentials if there is no user.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ import os
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from getpass import getpass
-from pathlib import Path
 from typing import Final, TypeAlias
 
 from psdb_base.documents.values import Document
+from psdb_base.text_files import TextError, read_text_file
 
 AdminCommand: TypeAlias = Callable[[Document], Awaitable[Document]]
 """Runs a command on the `admin` database."""
@@ -51,23 +51,29 @@ def _value(environment: Mapping[str, str], name: str) -> str | None:
     if name in environment:
         raise ValueError(f"{name} and {name}_FILE cannot both be set")
     try:
-        return Path(file).read_text(encoding="utf-8").rstrip("\r\n")
-    except (OSError, UnicodeDecodeError) as error:
+        return read_text_file(file).rstrip("\r\n")
+    except (OSError, TextError) as error:
         raise ValueError(f"cannot read {name}_FILE: {error}") from None
 
 
-def prompt() -> tuple[str, str] | None:
-    """Prompt for the credentials for a new cluster, if it runs in a terminal's foreground."""
+def can_prompt() -> bool:
+    """Return whether this process runs in a terminal's foreground."""
     try:
-        if not sys.stdout.isatty() or os.tcgetpgrp(0) != os.getpgrp():
-            return None
+        return sys.stdout.isatty() and os.tcgetpgrp(0) == os.getpgrp()
+    except OSError:
+        return False
+
+
+def prompt() -> tuple[str, str] | None:
+    """Ask for the credentials. Returns None if the user declines."""
+    try:
         name = input("Name of the first administrator (leave empty to create none): ").strip()
         while name:
             password = getpass("Password: ")
             if password and password == getpass("Enter it again: "):
                 return name, password
             sys.stdout.write("The passwords must match and must not be empty.\n")
-    except (EOFError, OSError):  # no terminal, or end of input
+    except (EOFError, OSError):  # the input has ended
         pass
     except KeyboardInterrupt:
         raise SystemExit(130) from None

@@ -2,8 +2,8 @@
 
 The config server and the shard become the first members of their replica sets:
 
-1. The directory is verified, the ports are chosen, and a connection between the servers is tried.
-   A refusal here has changed nothing.
+1. The directory and the free space are verified, the ports are chosen, and a connection between the
+   servers is tried. A refusal here has changed nothing.
 2. `cluster.json` is written in its unfinished format. This is the commit point: every other command
    and earlier release now refuses the directory, and the next `psdb up` continues with step 3.
 3. The members' directories are renamed, and each member learns the new addresses. Both are
@@ -26,7 +26,7 @@ from typing import Final
 
 from psdb import recovery
 from psdb.cli.messages import print_error, print_line
-from psdb.launch import cluster_file, data_directory, rehearsal, roster
+from psdb.launch import cluster_file, data_directory, disk_room, rehearsal, roster
 from psdb.launch.data_directory import CONFIG, DirectoryError
 from psdb.launch.key_file import write_key
 from psdb.launch.layout import Layout
@@ -86,7 +86,7 @@ def begin(dbpath: Path, shape: Shape, options: argparse.Namespace, ports: Ports)
         if (dbpath / cluster_file.FILE).exists():  # another `psdb up --grow` was faster
             raise in_use(str(dbpath))
         cluster_file.write(dbpath, layout.processes, is_finished=False)
-    for row in others:  # 0.7.0 and earlier have accepted shards that could not reach the others
+    for row in others:  # a stored catalog may have shards that could not reach the others
         if "engine" not in row:
             print_error(
                 f"restart {row['host']} with the cluster's --keyFile, and repeat its addShard"
@@ -167,6 +167,9 @@ def _check_directory(dbpath: Path, shape: Shape) -> list[Document]:
     for name in _FIRST_MEMBERS:
         if (dbpath / name).is_mount():
             raise cannot_grow(f"{dbpath / name} is a mount point, which cannot be renamed")
+    copies = {dbpath / CONFIG: shape.config_servers - 1, dbpath / _SHARD: shape.replicas - 1}
+    if shortage := disk_room.shortage(dbpath, copies):
+        raise cannot_grow(f"{shortage}. {disk_room.REMEDY}")
     return [row for row in shards.registered if not _is_in_process(row)]
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from psdb_base import libraries
+from psdb_base.text_files import TextError, decode, read_text_file
 from psdb_store.files.durable import replace_file
 from psdb_world.platforms import system
 from psdb_world.real import real_world
@@ -33,8 +34,8 @@ def read_keys(path: str) -> tuple[bytes, ...]:
     try:
         if system.has_open_permissions(path):
             raise _invalid(path, "its permissions are too open; run chmod 600 on it")
-        text = Path(path).read_text(encoding="utf-8")
-    except (OSError, UnicodeDecodeError) as error:
+        text = read_text_file(path)
+    except (OSError, TextError) as error:
         raise _invalid(path, str(error)) from None
     return _parse(path, text)
 
@@ -51,8 +52,8 @@ def _parse(path: str, text: str) -> tuple[bytes, ...]:
 def is_key(content: bytes) -> bool:
     """Return whether the content of a file is usable, whatever its permissions are."""
     try:
-        _parse("", content.decode())
-    except (KeyFileError, UnicodeDecodeError):
+        _parse("", decode(content))
+    except (KeyFileError, TextError):
         return False
     return True
 
@@ -87,3 +88,12 @@ def _invalid(path: str, reason: str) -> KeyFileError:
 def write_key(path: Path, secrets: Callable[[int], bytes]) -> None:
     """Durably create a key file with a random key, readable only by its owner."""
     replace_file(real_world().disk, str(path.absolute()), b64encode(secrets(_KEY_BYTES)) + b"\n")
+
+
+def restrict_key(path: Path) -> None:
+    """Make a generated key private again. Kubernetes opens a volume to a group at each mount.
+
+    The file is replaced, because only its owner could change its mode.
+    """
+    if system.has_open_permissions(str(path)):
+        replace_file(real_world().disk, str(path.absolute()), path.read_bytes())

@@ -14,9 +14,10 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.addresses import join_address, split_address
 from psdb_base.identifiers.namespaces import LOCAL
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.catalog.routing_table import RoutingTable, ShardTarget
 from psdb_router.commands import routed
 from psdb_router.commands.admin.cluster import list_databases, list_shards
 from psdb_router.commands.table import ROUTER_COMMANDS
@@ -36,15 +37,15 @@ class _Routing(RoutingTable):
 
     own_shard = ""
 
-    def own_target(self) -> Target:
-        return Target(self.own_shard, self._shards[self.own_shard][1], None)
+    def own_target(self) -> ShardTarget:
+        return ShardTarget(self.own_shard, self._shards[self.own_shard][1], None)
 
-    def known(self, db: str, name: str) -> Target | ChunkMap | None:
+    def known(self, db: str, name: str) -> ShardTarget | ChunkMap | None:
         if db != LOCAL:
             return super().known(db, name)
         return None if name == _OPLOG else self.own_target()
 
-    async def find(self, db: str, name: str, *, create: bool = False) -> Target | ChunkMap:
+    async def find(self, db: str, name: str, *, create: bool = False) -> ShardTarget | ChunkMap:
         if (db, name) == (LOCAL, _OPLOG):  # an empty result would keep a tailing client waiting
             raise MongoError(
                 Code.ILLEGAL_OPERATION,
@@ -53,7 +54,7 @@ class _Routing(RoutingTable):
             )
         return await super().find(db, name, create=create)
 
-    async def primary_target(self, db: str, *, create: bool) -> Target:
+    async def primary_target(self, db: str, *, create: bool) -> ShardTarget:
         if db == LOCAL:
             return self.own_target()
         return await super().primary_target(db, create=create)
@@ -107,9 +108,8 @@ def _reachable(host: str, request: Request[Any]) -> str:
     """
     if not host.endswith(_IN_PROCESS):
         return host
-    name, _, port = request.node.host.rpartition(":")
-    name = request.connection.own_address or name
-    return f"[{name}]:{port}" if ":" in name else f"{name}:{port}"
+    name, port = split_address(request.node.host)
+    return join_address(request.connection.own_address or name, port)
 
 
 async def _list_shards(request: Request[Any]) -> Any:

@@ -28,7 +28,6 @@ from psdb_world.real import RealDisk, real_world
 
 _POLL_SECONDS: Final = 0.25
 _PICKUP_SECONDS_MAX: Final = 30.0
-"""The supervisor of an earlier release never answers."""
 
 
 class _Reply(Struct):
@@ -70,7 +69,7 @@ def _wait_for_reply(request: Path) -> _Reply:
             if time.monotonic() > deadline:
                 raise ValueError(
                     f"the `psdb up` of {request.parent} does not answer: it is busy with another "
-                    "request, or is of an earlier release"
+                    "request"
                 ) from None
         else:
             if reply.lines or reply.error:

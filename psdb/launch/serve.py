@@ -29,7 +29,7 @@ from psdb.launch import (
     first_user,
     metrics,
     roster,
-    secured_mark,
+    secured_directory,
 )
 from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
@@ -135,7 +135,7 @@ def serve(
             accepts_keyless_members=options.transitionToAuth,
             time_keys=(keys or (world.secrets(32),)) if options.auth else (),
         )
-        return _run(
+        return run_loop(
             _serve(
                 options,
                 document,
@@ -213,11 +213,11 @@ def _for_tests(world: World, options: argparse.Namespace) -> World:
     return world
 
 
-def _run(work: Coroutine[Any, Any, int]) -> int:
-    try:
-        import uvloop
-    except ImportError:
+def run_loop(work: Coroutine[Any, Any, int]) -> int:
+    if sys.platform == "win32":  # uvloop does not support it
         return asyncio.run(work)
+    import uvloop
+
     return int(uvloop.run(work))
 
 
@@ -361,16 +361,30 @@ def _handle_signals(front: Node, output: RealLog, *, supervised: bool) -> asynci
 async def _start(servers: _Servers, options: argparse.Namespace) -> None:
     _remove_seed_marker(options, servers.nodes[0].world.disk)
     await servers.start()
-    if getattr(options, "markSecured", False):
-        secured_mark.write(servers.nodes[0].world.disk, options.dbpath)
     if options.command == "up":
         is_detached = getattr(options, "detached", None)
         if not is_detached and data_directory.contains(Path(options.dbpath), "processes"):
             raise in_use(options.dbpath)  # it has grown between its verification and its locking
         config = LocalChannel(servers.nodes[1].handle, lambda: 0)
         await first_user.ensure(partial(config.command, "admin"), options.first_user)
+        has_exception = options.auth and servers.nodes[0].parameters["enableLocalhostAuthBypass"]
+        if has_exception and await servers.nodes[1].accounts.is_empty():
+            access_warning.print_warning(access_warning.NO_USER)
     if not options.auth:
         await _warn_about_open_access(servers, options)
+    elif options.command != "router":
+        await _mark_secured(servers, options)
+
+
+async def _mark_secured(servers: _Servers, options: argparse.Namespace) -> None:
+    """Mark the directories as `secured_directory.apply` has decided."""
+    members: list[Any] = servers.nodes[1:] or servers.nodes  # the first of these has the users
+    directories = [options.dbpath, *(member.storage.dbpath for member in members)]
+    mark = partial(secured_directory.write, members[0].world.disk, directories)
+    if options.marks_at_first_user and await members[0].accounts.is_empty():
+        members[0].before_new_user = mark
+    elif options.markSecured or options.marks_at_first_user:
+        mark()
 
 
 async def _warn_about_open_access(servers: _Servers, options: argparse.Namespace) -> None:

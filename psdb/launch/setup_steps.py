@@ -230,7 +230,7 @@ class SetupSteps:
 
     async def _has_data(self, plan: SetPlan) -> bool:
         def has_data(health: Document) -> object:
-            return not health.get("member") or health["member"]["hasData"]  # 0.5.0 does not say
+            return not health.get("member") or health["member"]["hasData"]
 
         return bool(await self._first(plan.hosts, {"psdbHealth": 1}, has_data))
 

@@ -34,17 +34,19 @@ from psdb.launch import (
     access_warning,
     cluster_file,
     data_directory,
+    disk_room,
     first_user,
     growth,
     orphans,
     roster,
     scaling,
+    secured_directory,
 )
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import AS_CLIENT, ClusterBootstrap
 from psdb.launch.fork_server import Child, ForkServer, Main
-from psdb.launch.key_file import read_keys
+from psdb.launch.key_file import read_keys, restrict_key
 from psdb.launch.layout import HOST, Layout, Process, check_includes, next_port
 from psdb.launch.ports import Ports
 from psdb.launch.setup_steps import BootstrapError
@@ -127,7 +129,7 @@ def _grow_single_process(
             raise growth.refusal(dbpath, shape, command)
         growth.begin(dbpath, shape, options, ports)
     elif options.grow and not data_directory.has_data(dbpath):  # as after a mistake in --dbpath
-        print_error(f"{dbpath} has no data to grow, so the cluster starts empty")
+        raise ValueError(f"{dbpath} has no data to grow. Correct --dbpath, or omit --grow")
     if cluster_file.is_unfinished(dbpath):
         check_includes(shape, dbpath)
         growth.finish(dbpath)
@@ -137,6 +139,7 @@ def _prepare(options: argparse.Namespace, shape: Shape, dbpath: Path, ports: Por
     """Verify the directory and the options, reserve the ports, and store the layout."""
     data_directory.require_whole(dbpath, "processes")
     layout = Layout.plan(dbpath, shape, options.port, ports.reserve)
+    disk_room.require_for_new_members(layout)
     for process in layout.processes:
         with suppress(OSError):  # the server reports that its port is in use
             ports.reserve(process.port)
@@ -146,10 +149,13 @@ def _prepare(options: argparse.Namespace, shape: Shape, dbpath: Path, ports: Por
     options.sharedPort = _shared_port(options, layout, ports)
     layout.write(real_world().secrets)
     if options.keyFile is None and layout.key_file.exists():
+        restrict_key(layout.key_file)
         options.keyFile = str(layout.key_file)
         read_keys(options.keyFile)
     elif options.keyFile is None and options.auth:
         raise ValueError("this cluster has no key: create a key file and pass it with --keyFile")
+    if options.markSecured or options.marks_at_first_user:  # it has a key now
+        secured_directory.write(RealDisk(), [str(dbpath)])
     _create_logs(layout)
     scaling.discard_requests(dbpath)
     return layout
@@ -298,11 +304,13 @@ class _Supervisor:
         secure = tls is not None and tls.mode == "requireTLS"
         uri = self._layout.uri
         suffix = ("&" if "?" in uri else "?") + "tls=true" if secure else ""
-        if not self._options.auth:
-            # Each server also logs this warning, but those logs do not reach the terminal.
-            with suppress(MongoError, BootstrapError):
-                if await first_user.users_exist(bootstrap.run_user_command):
-                    access_warning.print_warning()
+        # The servers' own warnings do not reach the terminal.
+        with suppress(MongoError, BootstrapError):
+            has_users = await first_user.users_exist(bootstrap.run_user_command)
+            if has_users and not self._options.auth:
+                access_warning.print_warning()
+            elif self._options.auth and not has_users:
+                access_warning.print_warning(access_warning.NO_USER)
         optional.warn_if_absent("icu")
         print_line(f"PSDB is ready: {uri}{suffix}")
         if self._options.sharedPort:

@@ -14,7 +14,6 @@ from psdb.cli.config_reader import ConfigError
 from psdb.launch.environment import version_flags
 
 MONGOD_PORT: Final = 27017
-_WITHOUT_AUTH: Final = ("--noauth", "--transitionToAuth")
 
 
 class CommandLine:
@@ -51,14 +50,12 @@ class CommandLine:
 
     def for_subcommand(self, command: str, dbpath: str) -> list[str]:
         """Return the arguments of `psdb`. `--dbpath` among the flags overrides `dbpath`."""
-        defaults = version_flags()
+        defaults = ["--asMongod", *version_flags()]
         if command != "router" and flag_value(self.flags, "--dbpath") is None:
             defaults += ["--dbpath", dbpath]
         if command == "shardsvr" and not self.role:
             defaults.append("--noClusterRole")
             defaults += [] if self.has("--port") else ["--port", str(MONGOD_PORT)]
-        if config_file.implies_auth(self.effective) and not self.has(*_WITHOUT_AUTH):
-            defaults.append("--auth")
         if self.has("--logpath") and not self.has("--logappend"):
             defaults.append("--nologappend")
         return [command, *defaults, *self.flags]

@@ -11,7 +11,7 @@ from psdb.cli.config_file import flag_value
 from psdb.cli.config_reader import ConfigError
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
 from psdb.cli.messages import print_error, print_line
-from psdb.cli.options import as_document, build_parser, parse
+from psdb.cli.options import build_parser, parse
 from psdb.cli.passwords import without_passwords
 from psdb.cli.process_title import appear_as
 from psdb.cli.program import run_server
@@ -44,8 +44,7 @@ def main(
         problem = f"Data directory {options.dbpath} not found; create it, or change --dbpath"
         print_error(f"NonExistentPath: {problem}", program)
         return EXIT_CANNOT_OPEN
-    document = as_document(options, []) | {"argv": [program, *without_passwords(line.flags)]}
-    return run_server(options, document, ["psdb.mongod", program, *arguments])
+    return run_server(options, [program, *line.flags], ["psdb.mongod", program, *arguments])
 
 
 def _appear_as(program: str, arguments: list[str], flags: list[str]) -> None:

@@ -16,16 +16,22 @@ from typing import Any, Final, TypeAlias
 
 from pymongo import MongoClient
 
+from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.cli.progress import Progress
-from psdb.launch import data_directory
+from psdb.embedded import lease
+from psdb.embedded.directory import EXISTING, READ_ONLY, TOOL
+from psdb.launch import data_directory, secured_directory
 from psdb.launch.data_directory import DISK, DirectoryError
 from psdb.recovery import backup_files
 from psdb.recovery.backup_files import SINGLE, Index
+from psdb.recovery.external_shards import external_databases
 from psdb.recovery.times import cluster_text
 from psdb.tools.connecting import arguments
 from psdb_base.documents.values import Document
+from psdb_base.errors import Code, MongoError
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_store.files import manifest as manifests
+from psdb_store.files import secured_mark
 from psdb_store.files.durable import write_file
 from psdb_store.files.inventory import Inventory
 from psdb_store.files.snapshot import WITH_LOG
@@ -38,13 +44,15 @@ RunCommand: TypeAlias = Callable[[Document], Awaitable[Document]]
 _RELEASE_SECONDS: Final = 5.0
 
 
-def backup(directory: str, uri: str, dbpath: str | None) -> int:
-    """Back up the server at `uri`, or the stopped one in `dbpath`. Return the exit code."""
+def backup(directory: str, uri: str, dbpath: str | None, *, skips_external: bool = False) -> int:
+    """Back up the server at `uri`, or the files in `dbpath`. Return the exit code."""
     target, world = Path(directory).absolute(), real_world()
     backup_files.create_empty(target)
     try:
         index = (
-            _from_files(world, target, Path(dbpath)) if dbpath else _from_uri(world, target, uri)
+            _from_directory(world, target, Path(dbpath))
+            if dbpath
+            else _from_uri(world, target, uri)
         )
     except BaseException:
         with suppress(OSError):  # so that the same command can be repeated
@@ -52,6 +60,12 @@ def backup(directory: str, uri: str, dbpath: str | None) -> int:
         raise
     when = f", as of {index.time}" if index.time else ""
     sys.stdout.write(f"backed up {', '.join(index.members)} to {directory}{when}\n")
+    omitted = external_databases(target, index)
+    for shard, names in omitted.items():
+        _warn(f"the backup lacks the databases of the external shard {shard}: {', '.join(names)}")
+    if omitted and not skips_external:
+        _warn("back them up with their server's tools, and add --skipExternalShards")
+        return EXIT_FAILED
     return 0
 
 
@@ -59,7 +73,22 @@ def _warn(text: str) -> None:
     sys.stderr.write(f"psdb backup: {text}\n")
 
 
-def _from_files(world: World, target: Path, dbpath: Path) -> Index:
+def _from_directory(world: World, target: Path, dbpath: Path) -> Index:
+    """Copy the files of a stopped deployment, or those of the server of `psdb.open`."""
+    is_secured = bool(secured_directory.marks(dbpath))
+    try:
+        return _from_files(world, target, dbpath, is_secured=is_secured)
+    except MongoError as error:
+        if error.code != Code.DB_PATH_IN_USE:
+            raise
+    held = lease.acquire(dbpath, flags=[TOOL, EXISTING, READ_ONLY])
+    try:  # that server always requires its own login, which says nothing about the directory
+        return _from_uri(world, target, held.uri, is_secured=is_secured)
+    finally:
+        held.release()
+
+
+def _from_files(world: World, target: Path, dbpath: Path, *, is_secured: bool) -> Index:
     """Copy a stopped member, or all members of `psdb up`."""
     with stopped_members(dbpath, data_directory.kind_of(dbpath), _warn) as members:
         size = backup_files.data_bytes(member.manifest for member in members.values())
@@ -67,6 +96,8 @@ def _from_files(world: World, target: Path, dbpath: Path) -> Index:
             for name, member in members.items():
                 backup_files.copy_member(DISK, member, world, f"{target}/{name}", progress)
     log_ends = {name: member.journal.end.index for name, member in members.items()}
+    if is_secured:
+        secured_mark.write(world.disk, str(target))
     return asyncio.run(backup_files.write_index(world.disk, str(target), log_ends))
 
 
@@ -114,22 +145,25 @@ def _without_delayed_entries(member: Inventory, warn: Callable[[str], None]) -> 
     return backup_files.with_log(member, lines[:-pending])
 
 
-def _from_uri(world: World, target: Path, uri: str) -> Index:
+def _from_uri(world: World, target: Path, uri: str, *, is_secured: bool | None = None) -> Index:
     with MongoClient[dict[str, Any]](uri, serverSelectionTimeoutMS=10_000, **arguments()) as client:
 
         async def run(command: Document) -> Document:
             return await asyncio.to_thread(client.admin.command, command)
 
-        return asyncio.run(download(world, run, str(target)))
+        return asyncio.run(download(world, run, str(target), is_secured=is_secured))
 
 
-async def download(world: World, run: RunCommand, target: str) -> Index:
-    """Back up a running member, or every member behind a router, into an empty directory."""
+async def download(
+    world: World, run: RunCommand, target: str, *, is_secured: bool | None = None
+) -> Index:
+    """Back up a running member, or every member behind a router, into an empty directory.
+
+    The backup is marked as secured if one of the servers is, unless `is_secured` decides that.
+    """
     is_router = (await run({"hello": 1})).get("msg") == "isdbgrid"
     begun = await run({"_psdbBackupBegin": WITH_LOG})
     pinned: dict[str, Document] = begun["members"] if is_router else {SINGLE: begun}
-    for shard, engine in begun.get("skipped", {}).items():
-        _warn(f"shard {shard} was skipped: back it up with the tools of {engine}")
     size = sum(file["bytes"] for member in pinned.values() for file in member["files"])
     with Progress("psdb backup", size) as progress:
         copies = [
@@ -147,9 +181,18 @@ async def download(world: World, run: RunCommand, target: str) -> Index:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
+    if await _is_secured(run, [begun, *pinned.values()]) if is_secured is None else is_secured:
+        secured_mark.write(world.disk, target)
     # Like `--until`, the time of a backup is the first that it does not include.
     time = cluster_text(timestamp_to_int(begun["time"]) + 1) if "time" in begun else ""
     return await backup_files.write_index(world.disk, target, log_ends, time)
+
+
+async def _is_secured(run: RunCommand, replies: list[Document]) -> bool:
+    """Return whether a server is secured. Version 0.9.0 does not say, so the login counts."""
+    if all("secured" in reply for reply in replies):
+        return any(reply["secured"] for reply in replies)
+    return bool((await run({"connectionStatus": 1}))["authInfo"]["authenticatedUsers"])
 
 
 class _MemberCopy:
@@ -182,6 +225,8 @@ class _MemberCopy:
 
     async def _write(self, target: str) -> int:
         disk, pinned = self._world.disk, self._pinned
+        if "entryFormat" not in pinned:
+            raise DirectoryError("the server is too old; use the psdb backup of its own version")
         for number, file in enumerate(pinned["files"]):
             if not manifests.is_data_path(file["path"]):
                 raise DirectoryError(f"the server sent a path outside the backup: {file['path']}")
@@ -189,11 +234,11 @@ class _MemberCopy:
             await self._append(f"{target}/{file['path']}", number)
         write_file(disk, f"{target}/{manifests.NAME}", [bytes(pinned["manifest"]) + b"\n"])
         manifest = manifests.read_manifest(disk, target)
-        entry_format = pinned.get("entryFormat", manifests.entry_format_of(manifest))
-        segment = backup_files.write_journal(self._world, target, manifest, entry_format, ())
-        if "logEnd" in pinned:  # a server of an earlier release has written a checkpoint instead
-            await self._append(segment, len(pinned["files"]))
-        return int(pinned.get("logEnd", manifest["index"]))
+        segment = backup_files.write_journal(
+            self._world, target, manifest, pinned["entryFormat"], ()
+        )
+        await self._append(segment, len(pinned["files"]))
+        return int(pinned["logEnd"])
 
     async def _append(self, path: str, number: int) -> None:
         file = self._world.disk.open(path)

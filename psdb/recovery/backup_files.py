@@ -3,6 +3,7 @@
 | Path | Content |
 |---|---|
 | `backup.json` | `{psdb: "backup", format, cluster, members, logEnds, time}`; written last |
+| `auth.required` | Empty; present if the source was secured |
 | `<member>/manifest.json` | The manifest of a checkpoint |
 | `<member>/data/…`, `<member>/sessions/…` | The files and byte ranges that the manifest lists |
 | `<member>/journal/…` | One segment with the log from that checkpoint to `logEnds[member]` |

@@ -29,7 +29,7 @@ from psdb.recovery.catalog_log import CATALOG_CHANGES, CoordinatedChange
 from psdb.recovery.journals import Source, oldest_first, sources_in
 from psdb.recovery.orphans import Orphans, may_concern_orphans
 from psdb.recovery.times import cluster_text, wall_text
-from psdb_server.arguments.namespaces import OUT_PREFIX
+from psdb_server.arguments.namespaces import OUT_PREFIX, RENAME_SUFFIX
 from psdb_store.errors import StorageDamagedError
 from psdb_store.log import commands, history
 from psdb_store.log.entry import Effect, LogEntry
@@ -300,6 +300,6 @@ def _change_of(effect: Effect) -> tuple[str, str, int] | None:
     if verb not in CATALOG_CHANGES:
         return None
     ns = effect.ns.partition(".")[0] if verb == "dropDatabase" else effect.ns
-    if f".{OUT_PREFIX}" in ns:  # only the collection that `$out` replaces is of interest
+    if f".{OUT_PREFIX}" in ns or ns.endswith(RENAME_SUFFIX):  # only its final name is of interest
         return (verb, change["to"], 0) if verb == "renameCollection" else None
     return verb, ns, change.get("count", 0)

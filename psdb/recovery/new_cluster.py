@@ -21,7 +21,6 @@ from psdb.recovery.new_config import initial_config
 from psdb.recovery.stored_addresses import COORDINATORS, documents, rewrite, with_new_hosts
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import split_address
-from psdb_base.identifiers.cluster_ids import restored_id
 from psdb_configsvr.catalog.engines import UNCONFIRMED, confirmed
 from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
@@ -64,7 +63,7 @@ class NewCluster:
         placement: Placement,
         report: Callable[[str], None],
     ) -> None:
-        self._id, self._placement, self._report = restored_id(cluster_id), placement, report
+        self._id, self._placement, self._report = cluster_id, placement, report
         self._hosts = _new_hosts(configs, placement)
         self._moved: dict[str, str] = {}  # new host strings, by set name or standalone's address
         self.configs = {

@@ -20,7 +20,9 @@ from msgspec.structs import replace
 
 from psdb.cli.messages import print_line
 from psdb.cli.progress import Progress
+from psdb.launch import secured_directory
 from psdb.launch.data_directory import CONFIG, DISK, DirectoryError
+from psdb.launch.key_file import write_key
 from psdb.launch.shape import Shape
 from psdb.recovery import backup_files, replay, restored_layout, start_commands
 from psdb.recovery.journals import Source, sources_in
@@ -32,7 +34,7 @@ from psdb_base.documents import order
 from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_store.engine import Engine
 from psdb_store.files import manifest as manifests
-from psdb_store.files import restored_set
+from psdb_store.files import restored_set, secured_mark
 from psdb_store.files.inventory import JOURNAL, RESTORING, Inventory
 from psdb_store.log.hard_state import HardState
 from psdb_store.options import StoreOptions
@@ -42,6 +44,7 @@ from psdb_world.ports import Disk, World
 from psdb_world.real import real_world
 
 _TITLE: Final = "psdb restore"
+_KEY_FILE: Final = "restored.key"
 _IDLE_SECONDS_MAX: Final = 25
 """An idle primary logs a no-op within twice the default `periodicNoopIntervalSecs`."""
 
@@ -81,24 +84,42 @@ def restore(
             raise
         configs = {Path(one.dbpath): one.config for one in restored.values()}
         shape = restored_layout.write(target, configs)
+        is_secured = any(secured_directory.marks(Path(one)) for one in (directory, *replay_from))
+        for marked in (target, *configs) if is_secured else ():
+            secured_mark.write(world.disk, str(marked))
+        commands = _start_commands(target, restored, shape, placement, is_secured=is_secured)
         (target / RESTORING).unlink()
         world.disk.fsync_dir(str(target))
     finally:
         unlock()
-    print_line("start it as follows, adding the original's options for authentication and TLS:")
-    for command in _start_commands(target, restored, shape, placement):
+    options = "TLS" if is_secured else "authentication and TLS"
+    print_line(f"start it as follows, adding the original's options for {options}:")
+    for command in commands:
         print_line(f"  {command}")
     return 0
 
 
 def _start_commands(
-    target: Path, members: dict[str, RestoredMember], shape: Shape | None, placement: Placement
+    target: Path,
+    members: dict[str, RestoredMember],
+    shape: Shape | None,
+    placement: Placement,
+    *,
+    is_secured: bool,
 ) -> list[str]:
+    """Return the commands, after creating the key that those of secured servers name."""
+    security = ["--auth"] if is_secured else []
     if any(member.host.endswith(":0") for member in members.values()):
         shape = Shape()  # a single-process cluster
     if shape is not None and not placement.addresses:
-        return [start_commands.with_psdb_up(target, members, shape, placement.port)]
-    return start_commands.of_servers(members, has_moved=bool(placement.addresses or placement.port))
+        return [start_commands.with_psdb_up(target, members, shape, placement.port, security)]
+    if is_secured and any(member.config or member.host for member in members.values()):
+        write_key(target / _KEY_FILE, real_world().secrets)
+        # Shards and empty members have no users, so any local client could create one there.
+        security += ["--keyFile", str(target / _KEY_FILE)]
+        security += ["--setParameter", "enableLocalhostAuthBypass=false"]
+    has_moved = bool(placement.addresses or placement.port)
+    return start_commands.of_servers(members, security, has_moved=has_moved)
 
 
 class Restore:

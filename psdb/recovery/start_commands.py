@@ -33,7 +33,11 @@ class RestoredMember(Struct, frozen=True):
 
 
 def with_psdb_up(
-    target: Path, members: dict[str, RestoredMember], shape: Shape, port: int | None
+    target: Path,
+    members: dict[str, RestoredMember],
+    shape: Shape,
+    port: int | None,
+    security: list[str],
 ) -> str:
     """Return the `psdb up` command. `port` is that of the restore, if it had one."""
     words: list[object] = ["up", "--dbpath", target]
@@ -44,11 +48,13 @@ def with_psdb_up(
         words += ["--configsvrs", shape.config_servers, "--routers", shape.routers]
     if port is not None:
         words += ["--port", port if shape.replica_set else _router_port(members)]
-    return _command(words)
+    return _command([*words, *security])
 
 
-def of_servers(members: dict[str, RestoredMember], *, has_moved: bool) -> list[str]:
-    """Return one command for each server."""
+def of_servers(
+    members: dict[str, RestoredMember], security: list[str], *, has_moved: bool
+) -> list[str]:
+    """Return one command for each server, which ends with the flags in `security`."""
     commands = []
     for name, member in members.items():
         config = member.config or {}
@@ -56,17 +62,18 @@ def of_servers(members: dict[str, RestoredMember], *, has_moved: bool) -> list[s
         words = [role, *(("--replSet", config["_id"]) if config else ()), "--dbpath"]
         if not member.host:
             note = "  # then run rs.initiate()" if config else ""
-            commands.append(_command([*words, member.dbpath]) + note)
+            commands.append(_command([*words, member.dbpath, *security]) + note)
             continue
         for number, address in enumerate(addresses(member.host)):
             host, port = split_address(address)
             has_data = not config or number == seed_of(config)
             dbpath = member.dbpath if has_data else f"{member.dbpath}-{number}"
             bind = () if host in (HOST, "localhost") else ("--bind_ip", f"localhost,{host}")
-            commands.append(_command([*words, dbpath, "--port", port, *bind]))
+            commands.append(_command([*words, dbpath, "--port", port, *bind, *security]))
     if CONFIG in members and members[CONFIG].host:
         port = _router_port(members) if has_moved else next_port(_DEFAULT_PORT, _ports(members))
-        commands.append(_command(["router", "--configdb", members[CONFIG].host, "--port", port]))
+        router = ["router", "--configdb", members[CONFIG].host, "--port", port]
+        commands.append(_command([*router, *security]))
     return commands
 
 

@@ -1,1 +1,10 @@
 """`psdb shell`: a minimal interactive shell for querying and modifying data."""
+
+from typing import TYPE_CHECKING
+
+from psdb_base.gateways import submodule_loader
+
+if TYPE_CHECKING:
+    from psdb.shell import terminal  # noqa: F401 -- its line editor is slow to import
+else:
+    __getattr__ = submodule_loader(__name__)

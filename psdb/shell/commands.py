@@ -16,16 +16,16 @@ from bson import json_util
 from bson.errors import InvalidId
 from bson.int64 import Int64
 from bson.objectid import ObjectId
-from bson.regex import Regex
 from pymongo import MongoClient
 from pymongo.collection import Collection
-from pymongo.errors import CollectionInvalid, ConnectionFailure, OperationFailure
+from pymongo.errors import BulkWriteError, CollectionInvalid, ConnectionFailure, OperationFailure
 
 from psdb import tools
 from psdb.cli.columns import columns
 from psdb.shell.connection import Connection
 from psdb.shell.lambdas import compile_filter
-from psdb.tools.notation import NotationError, OldForms, parse
+from psdb.shell.tokens import skip_space
+from psdb.tools.notation import NotationError, parse
 from psdb_base.documents.values import Document
 
 RESULTS_MAX: Final = 20
@@ -102,6 +102,7 @@ class Session:
         return self.primary[self.db][self.collection]
 
     def select(self, text: str) -> None:
+        self.collection = ""  # after a failure, `clear` must not reach the previous one
         if not text or " " in text:
             raise UsageError("expected one name: COLLECTION, or DATABASE.COLLECTION")
         db, dot, collection = text.partition(".")
@@ -130,13 +131,14 @@ Command = Callable[[Session, str], Iterator[str]]
 
 
 def create(session: Session, text: str) -> Iterator[str]:
-    """Create a collection and switch to it."""
+    """Create a collection unless it exists, and switch to it."""
     session.select(text)
     try:
         session.primary[session.db].create_collection(session.collection)
     except CollectionInvalid:
-        raise UsageError(f"{session.db}.{session.collection} already exists") from None
-    yield f"created {session.db}.{session.collection}"
+        yield Notice(f"{session.db}.{session.collection} already exists")
+    else:
+        yield f"created {session.db}.{session.collection}"
 
 
 def use(session: Session, text: str) -> Iterator[str]:
@@ -207,18 +209,25 @@ def show(session: Session, text: str) -> Iterator[str]:
         raise UsageError("expected show dbs, show collections, show users or show roles")
 
 
-def it(_session: Session, _text: str) -> Iterator[str]:
+def it(session: Session, _text: str) -> Iterator[str]:
     """Show more results of the latest find() or aggregate()."""
-    raise UsageError("there are no more results")  # the JavaScript engine shows any that remain
+    if session.is_interactive:  # the JavaScript engine shows any that remain
+        yield "there are no more results"
 
 
 def insert(session: Session, text: str) -> Iterator[str]:
     """Insert a document or an array of documents."""
-    value = _value(text, OldForms.ALL)
+    value = _value(text)
     rows = value if isinstance(value, list) else [value]
     if not rows or not all(isinstance(row, dict) for row in rows):
         raise UsageError('expected a document: insert {name: "lamp", price: 12}')
-    for key in session.documents.insert_many(rows).inserted_ids:
+    try:
+        keys = session.documents.insert_many(rows).inserted_ids
+    except BulkWriteError as error:  # its own message names no cause
+        cause = (error.details["writeErrors"] or error.details["writeConcernErrors"])[0]
+        inserted = f"{error.details['nInserted']} of {len(rows)} documents were inserted"
+        raise OperationFailure(f"{cause['errmsg']}; {inserted}", cause["code"]) from None
+    for key in keys:
         yield f"inserted {session.format(key)}"
 
 
@@ -236,7 +245,7 @@ def query(session: Session, text: str) -> Iterator[str]:
     if not isinstance(query_filter, dict):
         raise UsageError('expected a lambda or a filter: query lambda d: d["price"] < 20')
     rows = session.documents.find(query_filter)
-    yield from map(session.format, islice(rows, RESULTS_MAX))
+    yield from map(session.format, islice(rows, RESULTS_MAX if session.is_interactive else None))
     if next(rows, None) is not None:
         yield Notice(f"… {session.documents.count_documents(query_filter) - RESULTS_MAX} more")
 
@@ -244,7 +253,7 @@ def query(session: Session, text: str) -> Iterator[str]:
 def update(session: Session, text: str) -> Iterator[str]:
     """Update fields of the document with the given _id."""
     key, brace, rest = text.partition("{")
-    changes = _with_regex_operators(_value(brace + rest, OldForms.ALL)) if brace else None
+    changes = _value(brace + rest) if brace else None
     if not isinstance(changes, dict) or not changes:
         raise UsageError("expected an _id and fields: update 5 {price: 10}")
     document_id, _document = _by_id(session, key.strip())
@@ -260,8 +269,9 @@ def delete_doc(session: Session, text: str) -> Iterator[str]:
     yield f"deleted {session.format(key)}"
 
 
-def clear(session: Session, _text: str) -> Iterator[str]:
+def clear(session: Session, text: str) -> Iterator[str]:
     """Delete all documents in the current collection."""
+    _refuse_argument(text, "clear empties the current collection, which `use NAME` selects")
     count = session.documents.estimated_document_count()
     if session.confirm(f"delete all {count} documents of {session.documents.full_name}?"):
         yield f"deleted {session.documents.delete_many({}).deleted_count}"
@@ -270,7 +280,9 @@ def clear(session: Session, _text: str) -> Iterator[str]:
 def workers(session: Session, _text: str) -> Iterator[str]:
     """Show the servers with their roles, replication lag and chunk counts."""
     report = tools.status.try_collect(session.connections[session.current].addresses)
-    yield tools.status.render(report) if report is not None else "no server responded"
+    if report is None:
+        raise ConnectionFailure("no server responded")
+    yield tools.status.render(report)
 
 
 def help_(_session: Session, _text: str) -> Iterator[str]:
@@ -282,8 +294,9 @@ def help_(_session: Session, _text: str) -> Iterator[str]:
     yield _JAVASCRIPT_HELP
 
 
-def exit_(_session: Session, _text: str) -> Iterator[str]:
+def exit_(_session: Session, text: str) -> Iterator[str]:
     """Leave the shell."""
+    _refuse_argument(text, "for an exit code, write quit(1)")
     raise Exit
 
 
@@ -306,23 +319,16 @@ COMMANDS: Final[dict[str, Command]] = {
 }
 
 
-def _value(text: str, forms: OldForms = OldForms.NONE) -> Any:
+def _refuse_argument(text: str, advice: str) -> None:
+    if skip_space(text, 0) < len(text):
+        raise UsageError(f"expected no argument: {advice}")
+
+
+def _value(text: str) -> Any:
     try:
-        return parse(text, forms)
+        return parse(text)
     except NotationError as error:
         raise UsageError(str(error)) from None
-
-
-def _with_regex_operators(value: Any) -> Any:
-    """Restore `{$regex: …}` as the operand of `$elemMatch`, which accepts only a document."""
-    if isinstance(value, list):
-        return list(map(_with_regex_operators, value))
-    if not isinstance(value, dict):
-        return value
-    restored = {name: _with_regex_operators(one) for name, one in value.items()}
-    if isinstance(operand := value.get("$elemMatch"), Regex):
-        restored["$elemMatch"] = {"$regex": operand}
-    return restored
 
 
 def _by_id(session: Session, text: str) -> tuple[Any, Document]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from contextlib import suppress
 from typing import Any, Final
 
@@ -41,8 +40,9 @@ class Connection:
         self.addresses, self.login = addresses, login
         self._unanswered = _Unanswered()
         self._clients: list[MongoClient[Document]] = []
+        is_one_server = len(addresses) == 1 and addresses.uri.startswith("mongodb://")
         self._is_implicitly_direct = (
-            len(addresses) == 1 and not addresses.options.keys() & _TOPOLOGY_OPTIONS
+            is_one_server and not addresses.options.keys() & _TOPOLOGY_OPTIONS
         )
         self.client = self._open(login)
         self.set_client: MongoClient[Document] | None = None
@@ -84,16 +84,12 @@ class Connection:
         settings: Document = {name: _DEFAULTS[name] for name in _DEFAULTS.keys() - given}
         if self._is_implicitly_direct:
             settings["directConnection"] = not discovers
-        with warnings.catch_warnings(action="error", category=UserWarning):
-            try:
-                client: MongoClient[Document] = MongoClient(
-                    f"mongodb://{','.join(addresses)}/?{addresses.query}",
-                    datetime_conversion="DATETIME_AUTO",
-                    event_listeners=[self._unanswered],
-                    **settings | login,
-                )
-            except UserWarning as warning:  # PyMongo would continue without the option
-                raise ValueError(f"invalid connection string: {warning}") from None
+        client: MongoClient[Document] = MongoClient(
+            addresses.uri,
+            datetime_conversion="DATETIME_AUTO",
+            event_listeners=[self._unanswered],
+            **settings | login,
+        )
         try:
             client.admin.command("ping", read_preference=client.read_preference)
         except BaseException:

@@ -38,7 +38,7 @@ _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 1024 * 1024
 """With `_BATCH_DOCUMENTS`, this bounds the memory that iterating over a cursor takes."""
 _ONLY_IN_MONGOSH: Final = re.compile(
-    r"^mongodb\+srv://|(?<=[?&])(?:autoSelectFamily\w*|bsonRegExp|checkKeys|enableUtf8Validation"
+    r"(?<=[?&])(?:autoSelectFamily\w*|bsonRegExp|checkKeys|enableUtf8Validation"
     r"|family|forceServerObjectId|ignoreUndefined|j|keepAliveInitialDelay|monitorCommands|noDelay"
     r"|promote\w+|proxy\w+|raw|serializeFunctions|useBigInt64|useNewUrlParser|useUnifiedTopology"
     r"|dbName|minHeartbeatFrequencyMS|rejectUnauthorized|servername|wtimeout)="

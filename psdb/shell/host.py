@@ -121,11 +121,7 @@ _FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
 
 
 class Host:
-    """Answers the calls of the JavaScript engine.
-
-    Attributes:
-        has_failures: One of the shell's own commands has failed, which does not end a script.
-    """
+    """Answers the calls of the JavaScript engine."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -133,10 +129,10 @@ class Host:
         self._functions = _FUNCTIONS | {
             **Driver(session.connections).calls(),
             "current_database": self._current_database,
+            "is_interactive": lambda: session.is_interactive,
             "run_shell_command": self._run_command,
             "select_database": self._select_database,
         }
-        self.has_failures = False
 
     def answer(self, name: str, parameters: Mapping[str, Any]) -> Document:
         function = self._functions[name]
@@ -156,19 +152,25 @@ class Host:
         self._session.current, self._has_database = connection, True
         self._session.select(f"{name}.")
 
-    def _run_command(self, name: str, text: str) -> bool:
-        """Run one of the shell's own commands, and return whether `db` must be read again."""
-        before, succeeded = self._session.script_db, True
+    def _run_command(self, name: str, text: str, is_in_file: bool) -> bool:
+        """Run one of the shell's own commands, and return whether `db` must be read again.
+
+        A failure ends the script, unless the command was typed at a terminal.
+        """
+        session, before = self._session, self._session.script_db
         try:
-            for line in COMMANDS[name](self._session, text):
-                is_aside = isinstance(line, Notice) and not self._session.is_interactive
+            for line in COMMANDS[name](session, text):
+                is_aside = isinstance(line, Notice) and not session.is_interactive
                 (sys.stderr.write if is_aside else _write)(f"{line}\n")
         except _COMMAND_ERRORS as error:
+            if name == "use":
+                self._has_database, session.collection = False, ""
+            if is_in_file or not session.is_interactive:
+                raise NamedError("CommandError", describe(error)) from None
             sys.stderr.write(f"{describe(error)}\n")
-            self.has_failures, succeeded = True, False
-        if name == "use":
-            self._has_database = succeeded
-        return name == "use" or self._session.script_db != before
+        else:
+            self._has_database |= name == "use"
+        return name == "use" or session.script_db != before
 
 
 def _script_error(error: Exception) -> Document:

@@ -11,9 +11,10 @@ rejection. A test for a feature is announced to `api/refusals.js`, so that it se
     "b" in a                   "b" in __shell.searched(a, "b")
     a.constructor              __shell.constructorOf(a.constructor)
     eval(text)                 eval(__shell.instrumented(text))
+    sleep(5)                   (__shell.defers(sleep)(5) ? await __shell.slept() : __shell.slept())
 
-Lines keep their numbers. Each edit is marked by comments, by which `api/async_functions.js` undoes
-it in the text of a function.
+The last applies only within an async function. Lines keep their numbers. Each edit is marked by
+comments, by which `api/async_functions.js` undoes it in the text of a function.
 """
 
 from __future__ import annotations
@@ -36,13 +37,14 @@ _DOTS: Final = (".", "?.")
 _EQUALITIES: Final = ("==", "!=", "===", "!==")
 _BINARY: Final = ("+", "-", "*", "/", "%", "<", ">", "in", "instanceof")
 _NULLISH: Final = ("null", "undefined", "void")
+_SUSPENDING: Final = ("await", "sleep", "yield")
 _NO_OPERANDS: Final = ("async", "class", "extends", "for", "function", "if", "of", "super", "while")
 _END: Final = Token("", 0, 0, [], follows_newline=False, ends_operand=False)
 
 
 def _data_pattern(depth: int) -> str:
     """Return a pattern for brackets that hold only literals and calls, and so need no edit."""
-    word = r"(?!(?:async|await|Boolean|constructor|eval|if|in|typeof|while|yield)\b)[\w$]+"
+    word = r"(?!(?:async|await|Boolean|constructor|eval|if|in|sleep|typeof|while|yield)\b)[\w$]+"
     inner = f"|{_data_pattern(depth - 1)}" if depth else ""
     content = any_number_of(rf"[\s,:.+-]+|{STRING}|{word}|//.*|/\*(?s:.*?)\*/{inner}")
     return rf"[(\[{{]{content}[)\]}}]"
@@ -63,9 +65,11 @@ def instrument(code: str) -> str:
     if not _KEYWORD.search(code) and not any(one[1] for one in _STRING_OR_TEST.finditer(code)):
         return code
     trees = token_trees(code, opaque=_DATA)
+    sleeps = list(_awaitable_sleeps(code, trees)) if "async" in code and "sleep" in code else []
     # An edit is invalid if a method is named `if`, or if the tokenizer has misread a slash.
     for has_tests in (True, False):
-        if syntax.is_valid(result := _edited(code, _edits(trees, has_tests=has_tests))):
+        edits = _with_sleeps(_edits(trees, has_tests=has_tests), sleeps)
+        if syntax.is_valid(result := _edited(code, edits)):
             return result
     return code
 
@@ -192,7 +196,7 @@ def _variable(token: Token) -> str:
 
 
 def _suspends(tokens: list[Token]) -> bool:
-    return any(one.text in ("await", "yield") or _suspends(one.children) for one in tokens)
+    return any(one.text in _SUSPENDING or _suspends(one.children) for one in tokens)
 
 
 # -- async functions -------------------------------------------------------------------------------
@@ -213,6 +217,28 @@ def _async_function(tokens: list[Token], at: int) -> Iterator[_Edit]:
         yield _Edit(parameters.start, f"({names}) {_TASK}async ")
         yield _Edit(parameters.end, " =>")
         yield _Edit(body.end, f", [{names}])}}")
+
+
+def _awaitable_sleeps(code: str, siblings: list[Token]) -> Iterator[tuple[Token, Token]]:
+    """Yield the name and arguments of each call of `sleep` that the parser allows to be awaited."""
+    tokens = [*siblings, _END]
+    for at, name in enumerate(siblings):
+        yield from _awaitable_sleeps(code, name.children)
+        call, is_bare = tokens[at + 1], tokens[at - 1].text not in (*_DOTS, "await", "new")
+        if name.text == "sleep" and call.text == "(" and is_bare:
+            awaited = f" _(await {code[name.start : call.end]})"
+            if syntax.is_valid(code[: name.start] + awaited + code[call.end :]):
+                yield name, call
+
+
+def _with_sleeps(edits: Iterator[_Edit], sleeps: list[tuple[Token, Token]]) -> Iterator[_Edit]:
+    """Add the edits of `sleep`, within any other edits at the same positions."""
+    for name, call in sleeps:
+        yield _Edit(name.end, ")")
+        yield _Edit(call.end, " ? await __shell.slept() : __shell.slept())")
+    yield from edits
+    for name, _ in sleeps:  # a bare parenthesis would continue the previous line
+        yield _Edit(name.start, "__shell.identity(__shell.defers(")
 
 
 def _forwarded(parameters: list[Token]) -> str:

@@ -9,9 +9,10 @@ from contextlib import closing, suppress
 
 from pymongo.errors import OperationFailure
 
+from psdb import shell
 from psdb.cli.exit_codes import EXIT_FAILED, EXIT_INTERRUPTED
 from psdb.cli.messages import print_line
-from psdb.shell import pipe, script, terminal
+from psdb.shell import pipe, script
 from psdb.shell.commands import Exit, Session
 from psdb.shell.connection import Connection
 from psdb.shell.engine import Engine, EngineLostError
@@ -22,21 +23,20 @@ from psdb_base.errors import Code
 
 
 def run(options: argparse.Namespace) -> int:
-    """Return the code that a script gave to `quit`, or else whether anything in it has failed."""
+    """Return the code that a script gave to `quit`, or else whether an error has ended it."""
     if isinstance(sys.stdout, io.TextIOWrapper):  # a message must not end a migration halfway
         encoding = "utf-8" if sys.stdout.encoding == "ascii" else None
         sys.stdout.reconfigure(encoding=encoding, errors="backslashreplace")
     with closing(Session([_connect(options)], options.database or "test")) as session:
-        host = Host(session)
         try:
-            with closing(Engine(host.answer)) as engine:
+            with closing(Engine(Host(session).answer)) as engine:
                 _run_input(options, session, engine)
         except Exit as request:
             if request.code is not None:
                 return request.code
         except (EngineLostError, KeyboardInterrupt, ScriptError) as error:
             return _report(session, error)
-        return EXIT_FAILED if host.has_failures and not session.is_interactive else 0
+        return 0
 
 
 def _connect(options: argparse.Namespace) -> Connection:
@@ -72,14 +72,15 @@ def _run_input(options: argparse.Namespace, session: Session, engine: Engine) ->
 
 def _interact(session: Session, engine: Engine) -> None:
     session.is_interactive = True
-    with terminal.line_editing(session, engine), suppress(EOFError):
+    terminal = shell.terminal.Terminal(session, engine)
+    with suppress(EOFError):
         is_last = False
         while not is_last:
             try:
-                program, is_last = terminal.read_program(session)
+                program, is_last = terminal.read_program()
                 engine.run(program, "mongosh", shows_each=True)
             except (EngineLostError, KeyboardInterrupt, ScriptError) as error:
-                terminal.discard_input()
+                shell.terminal.discard_input()
                 _report(session, error)
     print_line("")
 

@@ -26,16 +26,13 @@ from psdb.shell.commands import COMMANDS
 from psdb.shell.instrumentation import instrument
 from psdb.shell.tokens import REGEX, SPACE, STRING, skip_space
 from psdb.tools.notation import NotationError, Parser
-from psdb.tools.transfer.text_encoding import SAMPLE_BYTES, detect_encoding, encoding_label
 from psdb_base.possessive import any_number_of
+from psdb_base.text_files import detect_encoding, encoding_label
 
 _OPERATOR: Final = r"(?:[-+*/%&|?!<>]*=|[.,?:]|&&|\|\|)"
-_ID_LIKE_CODE: Final = (
-    r"(?:(?<=_doc)|(?<=read)|(?<=update)) +(?:[.:?][\w./-]+|\(\w+\)) *(?:[\n{]|$)"
-)
 _COMMAND: Final = re.compile(
     rf"({'|'.join(COMMANDS)})(?=[\s;]|$)"
-    rf"(?:(?={_ID_LIKE_CODE})|(?!(?>{SPACE.pattern}){_OPERATOR}|[ \t]*(?:\(|[-+*/<>] )))"
+    rf"(?!(?>{SPACE.pattern}){_OPERATOR}|[ \t]*(?:\(|[-+*/<>] ))"
 )
 """The name of a command, unless an operator shows it to be a variable, as in `query = {}`."""
 _SHORT_COMMAND: Final = re.compile(
@@ -43,7 +40,7 @@ _SHORT_COMMAND: Final = re.compile(
 )
 """These commands end at a semicolon or a comment. In the others, that may be part of an `_id`."""
 _BEFORE_DOCUMENT: Final = re.compile(r"(?:insert|query)[ \t]+(?=[\[{])|update[^{\n]*(?=\{)")
-_POSSIBLE_END: Final = re.compile(r";|(?<![,(\[{])(?:\n|(?<!:)/(?=/))")
+_POSSIBLE_END: Final = re.compile(r"[;}]|(?<![,(\[{])(?:\n|(?<!:)/(?=/))")
 _CLAUSE: Final = re.compile(r"(?:catch|else|finally|in|instanceof)(?![\w$])")
 _WORD: Final = re.compile(r"""[\w$"']""")
 _DECLARATION: Final = re.compile(r"(?:const|let)(?=\s*[\[{]|\s+[\w$])")
@@ -98,7 +95,7 @@ class Decoder:
 
     def decode(self, data: bytes, *, is_final: bool = True) -> str:
         if not self._encoding:
-            self._encoding = detect_encoding(data[:SAMPLE_BYTES])
+            self._encoding = detect_encoding(data)
             self._decoder = codecs.getincrementaldecoder(self._encoding)()
         try:
             text = self._decoder.decode(data, is_final)
@@ -198,7 +195,8 @@ def _command_code(name: str, text: str) -> str:
 def _statement_end(text: str, start: int) -> int:
     """Return the end of a statement, or that of the text if the statement is invalid.
 
-    A missed end is harmless: two statements then run as one, and the first value is not shown.
+    After a missed end, two statements run as one, and the first value is not shown. An end before
+    a word must not be missed, because `_statement_code` sees only the first declaration.
     """
     depth, counted, previous = 0, start, start
     for attempt, (end, following) in enumerate(_possible_ends(text, start)):
@@ -210,7 +208,11 @@ def _statement_end(text: str, start: int) -> int:
         is_nested = counted > end or (depth > 0 and not _CLOSING_LINE.search(piece))
         if attempt > _ATTEMPTS_MAX and is_nested and not _COMMAND.match(text, following):
             continue
-        if syntax.is_valid(code := text[start:end]) and code.strip() != "let":
+        code = text[start:end]
+        # Within a line, only the brace of a block ends a statement, and not that of an object.
+        is_within_line = code.endswith("}") and following < len(text)
+        is_within_line &= "\n" not in text[end:following]
+        if syntax.is_valid(f"{code} 0" if is_within_line else code) and code.strip() != "let":
             if not _ends_in_comment(code):
                 return end
     return len(text)
@@ -219,12 +221,18 @@ def _statement_end(text: str, start: int) -> int:
 def _possible_ends(text: str, start: int) -> Iterator[tuple[int, int]]:
     """Yield each place where the next token cannot continue a statement, and its offset."""
     for found in _POSSIBLE_END.finditer(text, start):
-        end = found.end() if found[0] == ";" else found.start()
+        end = found.end() if found[0] in ";}" else found.start()
         following = skip_space(text, end)
-        begins_line = "\n" in text[end:following] and _WORD.match(text, following)
-        if found[0] == ";" or begins_line or following == len(text):
-            if not _CLAUSE.match(text, following):
-                yield end, following
+        is_same_line = "\n" not in text[end:following]
+        is_word = bool(_WORD.match(text, following))
+        if found[0] == "}":  # as in `class A {} class B {}`
+            is_possible = is_same_line and is_word
+        else:
+            is_possible = (
+                found[0] == ";" or following == len(text) or (is_word and not is_same_line)
+            )
+        if is_possible and not _CLAUSE.match(text, following):
+            yield end, following
 
 
 def _ends_in_comment(code: str) -> bool:

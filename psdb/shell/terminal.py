@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
-import importlib.util
 import os
 import re
 import select
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import pymongo
+from prompt_toolkit import PromptSession
+from prompt_toolkit.completion import CompleteEvent, Completer, Completion
+from prompt_toolkit.document import Document
+from prompt_toolkit.enums import DEFAULT_BUFFER
+from prompt_toolkit.filters import has_focus, is_searching
+from prompt_toolkit.history import FileHistory
+from prompt_toolkit.key_binding import KeyBindings, KeyPressEvent
+from prompt_toolkit.key_binding.bindings.completion import display_completions_like_readline
+from prompt_toolkit.search import accept_search
 from pymongo.errors import PyMongoError
 
 from psdb.shell.commands import COMMANDS, Session, format_value
@@ -21,8 +29,6 @@ from psdb.shell.script import Program, UnfinishedError, translate
 from psdb_base import libraries
 
 HISTORY: Final = ".psdb_history"
-_HISTORY_LINES: Final = 1000
-_HAS_READLINE: Final = importlib.util.find_spec("readline") is not None  # Windows has none
 _SECRET: Final = re.compile(
     r"pwd|passw|\b(?:auth|connect|createUser|updateUser)\b|://[^/\s]*@", re.IGNORECASE
 )
@@ -31,38 +37,102 @@ _PASTE_SECONDS: Final = 0.05
 _COMPLETION_SECONDS: Final = 2.0
 
 
-def read_program(session: Session) -> tuple[Program, bool]:
-    """Read a complete statement or a whole paste, and return whether Ctrl-D has followed it.
+class _History(FileHistory):
+    """The programs that have no password. Without a writable file, they are kept in memory."""
 
-    Raises EOFError if nothing complete precedes Ctrl-D, and ScriptError for invalid input.
-    """
-    text = _read_line(_prompt(session))
+    def __init__(self) -> None:
+        file = Path.home() / HISTORY
+        try:
+            file.touch(mode=0o600)
+        except OSError:
+            file = Path(os.devnull)
+        super().__init__(file)
 
-    def program() -> Program:
-        return translate("input" if "\n" in text else "", text, may_continue=True)
+    def append_string(self, string: str) -> None:
+        """Ignore a line that the editor adds: only the whole program shows what is a password."""
 
-    try:
-        while True:
-            if not _has_input(_PASTE_SECONDS):
-                with suppress(UnfinishedError):
-                    return program(), False
-            text += f"\n{_read_line('... ')}"
-    except EOFError:
-        with suppress(UnfinishedError):
-            return program(), True
-        raise
-    finally:
-        if _HAS_READLINE and text.strip() and not _SECRET.search(text):
-            libraries.readline.add_history(text.rstrip())
+    def add_program(self, text: str) -> None:
+        if text.strip() and not _SECRET.search(text):
+            with suppress(OSError):
+                super().append_string(text.rstrip())
 
 
-def _read_line(prompt: str) -> str:
-    # A Ctrl-D that precedes the prompt is an empty read, which readline would get as a null byte.
-    if sys.platform != "win32" and _has_input():
-        if not any(libraries.fcntl.ioctl(sys.stdin, libraries.termios.FIONREAD, bytes(4))):
-            os.read(sys.stdin.fileno(), 1)  # or it would also end the parent shell
-            raise EOFError
-    return input(prompt)
+class Terminal(Completer):
+    """Reads programs with line editing. Several shells can share the history."""
+
+    def __init__(self, session: Session, engine: Engine) -> None:
+        self._session, self._engine = session, engine
+        self._has_keys = False  # keys that have been read, and follow the current one
+        self._history, keys = _History(), KeyBindings()
+        is_editing = has_focus(DEFAULT_BUFFER) | is_searching
+        for ending in (["enter"], ["escape", "enter"]):  # eager, to precede the editor's own
+            keys.add(*ending, eager=True, filter=is_editing)(self._end_line)
+        keys.add("tab")(self._complete)
+        keys.add("c-@")(_end_input)  # a Ctrl-D that precedes the prompt arrives as a null byte
+        # The terminal's report of its cursor position could be taken for the rest of a paste.
+        os.environ["PROMPT_TOOLKIT_NO_CPR"] = "1"
+        self._editor: PromptSession[str] = PromptSession(
+            history=self._history,
+            completer=self,
+            complete_while_typing=False,
+            reserve_space_for_menu=0,
+            enable_suspend=True,
+            key_bindings=keys,
+        )
+
+    def read_program(self) -> tuple[Program, bool]:
+        """Read a complete statement or a whole paste, and return whether Ctrl-D has followed it.
+
+        Raises EOFError if nothing complete precedes Ctrl-D, and ScriptError for invalid input.
+        """
+        text = self._editor.prompt(_prompt(self._session))
+
+        def program() -> Program:
+            return translate("input" if "\n" in text else "", text, may_continue=True)
+
+        try:
+            while True:
+                if not (self._has_keys or _has_input(_PASTE_SECONDS)):
+                    with suppress(UnfinishedError):
+                        return program(), False
+                text += f"\n{self._editor.prompt('... ')}"
+        except EOFError:
+            with suppress(UnfinishedError):
+                return program(), True
+            raise
+        finally:
+            self._history.add_program(text)
+
+    def _end_line(self, event: KeyPressEvent) -> None:
+        """Accept the line, or the one that a search of the history has found."""
+        if is_searching():
+            accept_search()
+        self._has_keys = bool(event.key_processor.input_queue)
+        event.app.exit(result=event.current_buffer.text)
+
+    def _complete(self, event: KeyPressEvent) -> None:
+        buffer = event.current_buffer
+        self._has_keys = bool(event.key_processor.input_queue) or _has_input()
+        if self._has_keys and not buffer.document.current_line_before_cursor.strip():
+            buffer.insert_text("  ")  # the indentation of a paste
+        else:
+            display_completions_like_readline(event)
+
+    def get_completions(
+        self, document: Document, complete_event: CompleteEvent
+    ) -> Iterator[Completion]:
+        del complete_event
+        line = document.current_line_before_cursor
+        word = line.rpartition(" ")[2]
+        if self._has_keys and "." not in word and not line.startswith(("show ", "use ")):
+            return  # a tab in a paste must not change a name
+        for name in completions(self._session, self._engine, line.removesuffix(word), word):
+            yield Completion(name, -len(word))
+
+
+def _end_input(event: KeyPressEvent) -> None:
+    if not event.current_buffer.text:
+        event.app.exit(exception=EOFError)
 
 
 def discard_input() -> None:
@@ -80,40 +150,6 @@ def _has_input(seconds: float = 0) -> bool:
     if sys.platform == "win32":
         return libraries.msvcrt.kbhit()
     return bool(select.select([sys.stdin], [], [], seconds)[0])
-
-
-@contextmanager
-def line_editing(session: Session, engine: Engine) -> Iterator[None]:
-    """Load and save the history, and enable completion."""
-    if not _HAS_READLINE:
-        yield
-        return
-    readline, file = libraries.readline, Path.home() / HISTORY
-    with suppress(OSError):
-        readline.read_history_file(file)
-    matches: list[str] = []
-
-    def complete(word: str, state: int) -> str | None:
-        if not state:
-            before = readline.get_line_buffer()[: readline.get_begidx()]
-            is_indentation = not (before + word).strip() and _has_input()
-            matches[:] = ["  "] if is_indentation else completions(session, engine, before, word)
-        return matches[state] if state < len(matches) else None
-
-    readline.set_auto_history(False)
-    readline.set_history_length(_HISTORY_LINES)
-    readline.set_completer_delims(" ")
-    readline.set_completer(complete)
-    if "libedit" in (readline.__doc__ or ""):  # as on macOS; it has its own syntax
-        readline.parse_and_bind("bind ^I rl_complete")
-    else:
-        readline.parse_and_bind("tab: complete")
-        readline.parse_and_bind("set enable-bracketed-paste on")
-    try:
-        yield
-    finally:
-        with suppress(OSError):
-            readline.write_history_file(file)
 
 
 def completions(session: Session, engine: Engine, before: str, word: str) -> list[str]:
@@ -137,7 +173,7 @@ def completions(session: Session, engine: Engine, before: str, word: str) -> lis
         names = [f"{name} " for name in _collections(session, session.db)]
     else:
         names = [] if before else [f"{name} " for name in COMMANDS]
-        names += engine.names("") if word and not _has_input() else []
+        names += engine.names("") if word else []
     return sorted({name for name in names if name.startswith(word)})
 
 

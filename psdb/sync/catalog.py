@@ -8,6 +8,7 @@ when both are clusters, and an index that exists only for a shard key is not a d
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any
 
 from msgspec.structs import replace
 from pymongo.errors import OperationFailure
@@ -23,14 +24,30 @@ from psdb_base.errors import Code
 
 def namespaces(deployment: Deployment) -> dict[str, bool]:
     """Return the user namespaces, views last, each with whether it is a view."""
-    found = {
-        f"{db}.{row['name']}": row.get("type") == "view"
+    found = {ns: row.get("type") == "view" for ns, row in _listing(deployment).items()}
+    return dict(sorted(found.items(), key=lambda item: item[1]))
+
+
+def uuids(deployment: Deployment) -> dict[str, Any]:
+    """Return the UUID of each user namespace, or None for one that has none, such as a view."""
+    return {ns: row.get("info", {}).get("uuid") for ns, row in _listing(deployment).items()}
+
+
+def uuid(deployment: Deployment, ns: str) -> Any:
+    """Return the UUID of a namespace, or None if it has none or does not exist."""
+    db, _, name = ns.partition(".")
+    rows = list(_rows(deployment, db, {"listCollections": 1, "filter": {"name": name}}))
+    return rows[0].get("info", {}).get("uuid") if rows else None
+
+
+def _listing(deployment: Deployment) -> dict[str, Document]:
+    return {
+        f"{db}.{row['name']}": row
         for database in deployment.admin("listDatabases", nameOnly=True)["databases"]
         if (db := database["name"]) not in INTERNAL_DATABASES
         for row in _rows(deployment, db, {"listCollections": 1})
         if collection_definitions.is_copied(row)
     }
-    return dict(sorted(found.items(), key=lambda item: item[1]))
 
 
 def read(deployment: Deployment, ns: str) -> Definition | None:

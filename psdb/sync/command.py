@@ -13,12 +13,16 @@ from typing import Any, Final
 from pymongo.errors import PyMongoError
 
 from psdb.cli.messages import error_summary
-from psdb.sync import accounts, reports, write_block
+from psdb.sync import accounts, pattern_check, reports, write_block
 from psdb.sync.deployment import Deployment
-from psdb.sync.errors import SyncError
+from psdb.sync.errors import SyncError, is_transient
 from psdb.sync.job import (
+    BLOCKING_COMMITS,
     COMMIT,
+    COMMIT_BYPASSED,
+    COMMIT_OPEN,
     COMMIT_STOPPED,
+    COMMITS,
     COMMITTED,
     FOLLOWING,
     PAUSE,
@@ -36,7 +40,25 @@ from psdb.sync.selection import Selection
 from psdb.sync.transfer import Transfer
 from psdb.sync.verification import Verifier
 
-_COMMITS: Final = (COMMIT, COMMIT_STOPPED)
+_NEW: Final = "a new sync"
+_FLAGS: Final = {
+    "allowLateWrites": ("commit", "reverse"),
+    "allowUnmatched": (_NEW,),
+    "blockSource": ("commit",),
+    "exclude": (_NEW,),
+    "include": (_NEW,),
+    "json": ("status",),
+    "keepSourceOpen": ("commit",),
+    "mask": (_NEW,),
+    "omit": (_NEW,),
+    "source": (_NEW,),
+    "target": (_NEW,),
+    "users": (_NEW,),
+    "withoutRefused": (_NEW,),
+    "writesStopped": (_NEW, "commit"),
+}
+"""The actions to which each option applies. `--state` applies to all."""
+_FLAG_NAMES: Final = {"source": "from", "target": "to"}
 
 
 def _status(job: Job, directory: Path, options: argparse.Namespace) -> int:
@@ -75,25 +97,62 @@ def _resume(job: Job, directory: Path, _options: argparse.Namespace) -> int:
 
 
 def _commit(job: Job, directory: Path, options: argparse.Namespace) -> int:
+    request = _commit_request(options)
+    demands_block = options.blockSource or options.allowLateWrites
     if job.phase == COMMITTED:
+        if demands_block and not job.has_blocked_source:
+            raise SyncError("this sync is already committed, and did not block the source")
+        if options.keepSourceOpen and job.has_blocked_source:
+            raise SyncError("this sync is already committed, and has blocked the source")
         with Deployment(job.source) as source:
             problems = _late_writes(source, job)
         for problem in problems:
             print_message(problem)
         return 1 if problems else 0
-    write_request(directory, COMMIT_STOPPED if options.writesStopped else COMMIT)
+    if job.once:
+        if demands_block or options.keepSourceOpen:
+            raise SyncError("this sync began with --writesStopped, so it commits only that way")
+    elif request in BLOCKING_COMMITS and job.rewrites_fields and not options.blockSource:
+        raise SyncError(
+            "a copy with --mask or --omit cannot be reversed, and a commit blocks all writes on "
+            "the source. Add --keepSourceOpen to leave it writable, or --blockSource to block it"
+        )
+    elif request == COMMIT:
+        _check_bypass(job)
+    write_request(directory, request)
     return _run_job(job, directory, attach=True)
+
+
+def _commit_request(options: argparse.Namespace) -> str:
+    blocking = [name for name in ("allowLateWrites", "blockSource") if getattr(options, name)]
+    others = [name for name in ("keepSourceOpen", "writesStopped") if getattr(options, name)]
+    if len(chosen := [*blocking[:1], *others]) > 1:
+        raise SyncError(f"--{chosen[0]} and --{chosen[1]} cannot be combined")
+    if others:
+        return COMMIT_OPEN if options.keepSourceOpen else COMMIT_STOPPED
+    return COMMIT_BYPASSED if options.allowLateWrites else COMMIT
+
+
+def _check_bypass(job: Job) -> None:
+    """Refuse now what the cutover would refuse, because a failed cutover ends a running sync."""
+    try:
+        with Deployment(job.source) as source:
+            write_block.require_no_bypass(source)
+    except PyMongoError as error:
+        if not is_transient(error):  # the cutover waits for the source, and checks again
+            raise
 
 
 def _verify(job: Job, directory: Path, _options: argparse.Namespace) -> int:
     with Deployment(job.source) as source, Deployment(job.target) as target:
+        pattern_check.require_matches(source, job)
         transfer = Transfer(source, target, job, save=lambda: None)
         verifier = Verifier(transfer, following=is_running(directory))
         namespaces = sorted({*job.namespaces(), *transfer.source_namespaces()})
         comparisons = {ns: verifier.compare(ns) for ns in namespaces}
         problems = []
         if job.phase == COMMITTED:
-            problems = _late_writes(source, job)
+            problems = _late_writes(source, job, must_know=False)
             if job.users:
                 absent = accounts.missing(source, target)
                 problems += [f"{account} is missing on the target" for account in absent]
@@ -103,14 +162,16 @@ def _verify(job: Job, directory: Path, _options: argparse.Namespace) -> int:
     return 1 if differs else 0
 
 
-def _late_writes(source: Deployment, job: Job) -> list[str]:
-    """Describe the writes that the source has received since the commit, if there are any."""
+def _late_writes(source: Deployment, job: Job, *, must_know: bool = True) -> list[str]:
+    """Describe the writes that the source has received since the commit, if there are any.
+
+    With `must_know`, it is also a problem if the source's change stream is inconclusive.
+    """
     try:
         writes = write_block.writes_since_commit(source, job)
     except (PyMongoError, SyncError) as error:  # the source may have been retired since
-        cause = error_summary(error)
-        print_message(f"warning: cannot check the source for writes after the commit: {cause}")
-        return []
+        problem = f"cannot check the source for writes after the commit: {error_summary(error)}"
+        return [problem] if must_know else []
     if not writes:
         return []
     return [
@@ -119,13 +180,13 @@ def _late_writes(source: Deployment, job: Job) -> list[str]:
     ]
 
 
-def _reverse(job: Job, directory: Path, _options: argparse.Namespace) -> int:
+def _reverse(job: Job, directory: Path, options: argparse.Namespace) -> int:
     """Sync from the target back to the source, starting at the cutover."""
     if job.phase != COMMITTED:
         raise SyncError("a sync can be reversed only after it is committed")
     if job.way_back is None:
         raise SyncError("cannot reverse: the target does not support change streams")
-    if job.omit or job.mask:
+    if job.rewrites_fields:
         raise SyncError("cannot reverse: omitted or masked fields would overwrite the originals")
     reverse = Job(
         job.target,
@@ -135,13 +196,17 @@ def _reverse(job: Job, directory: Path, _options: argparse.Namespace) -> int:
         phase=FOLLOWING,
         token=job.way_back,
         users=job.users,
+        patterns_accepted=True,
         collections={ns: CollectionProgress(done=True) for ns in job.collections},
         views=job.views,
     )
-    write_request(directory, RUN)
     with Deployment(job.source) as source:
-        for problem in _late_writes(source, job):
-            print_message(f"warning: {problem}")
+        if not options.allowLateWrites and (problems := _late_writes(source, job)):
+            raise SyncError(
+                f"{problems[0]}. Reversing can overwrite such writes, so nothing was changed; "
+                "--allowLateWrites accepts that"
+            )
+        write_request(directory, RUN)
         write_block.set_write_block(source, blocked=False)
     return _run_job(reverse, directory)
 
@@ -162,9 +227,9 @@ def run(options: argparse.Namespace) -> int:
     try:
         if options.reverse and options.action not in (None, "reverse"):
             raise SyncError(f"--reverse and {options.action} cannot be combined")
-        if action := "reverse" if options.reverse else options.action:
-            if options.users:
-                raise SyncError(f"--users applies to a new sync, not to {action}")
+        action = "reverse" if options.reverse else options.action
+        _check_flags(options, action or _NEW)
+        if action:
             code: int = _ACTIONS[action](Job.read(directory), directory, options)
             return code
         return _run_job(_load_or_create(options, directory), directory)
@@ -174,6 +239,13 @@ def run(options: argparse.Namespace) -> int:
     except KeyboardInterrupt:
         print_message("interrupted; continue with `psdb sync resume`")
         return 130
+
+
+def _check_flags(options: argparse.Namespace, action: str) -> None:
+    for name, actions in _FLAGS.items():
+        if getattr(options, name) and action not in actions:
+            flag = _FLAG_NAMES.get(name, name)
+            raise SyncError(f"--{flag} applies to {' or '.join(actions)}, not to {action}")
 
 
 def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:
@@ -196,6 +268,7 @@ def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:
         once=options.writesStopped,
         without_refused=options.withoutRefused,
         users=options.users,
+        patterns_accepted=options.allowUnmatched,
     )
     Selection(job)  # validates the fields
     if not (directory / "job.json").exists():
@@ -207,9 +280,16 @@ def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:
         write_request(directory, RUN)
         return job
     stored = Job.read(directory)
-    for setting in ("source", "target", "include", "exclude", "omit", "mask", "users"):
+    settings = ("source", "target", "include", "exclude", "omit", "mask", "users")
+    for setting in (*settings, "once", "without_refused"):
         if (value := getattr(job, setting)) and value != getattr(stored, setting):
             raise SyncError(f"{directory} contains another sync; use a different --state directory")
+    if stored.phase == COMMITTED:
+        raise SyncError(
+            f"the sync in {directory} is already committed, so nothing was copied; a new one needs "
+            "another --state directory"
+        )
+    stored.patterns_accepted |= job.patterns_accepted
     return stored
 
 
@@ -218,7 +298,7 @@ def _run_job(job: Job, directory: Path, *, attach: bool = False) -> int:
     with run_lock(directory) as acquired:
         if not acquired:
             if attach:
-                return _wait_for_commit(directory) if read_request(directory) in _COMMITS else 0
+                return _wait_for_commit(directory) if read_request(directory) in COMMITS else 0
             raise SyncError("another process is running this sync: see `psdb sync status`")
         if attach:
             job = Job.read(directory)  # the previous process may have saved it since
@@ -240,7 +320,7 @@ def _wait_for_commit(directory: Path) -> int:
             for line in job.outcome:
                 print_message(line)
             return 0
-        if request not in _COMMITS:
+        if request not in COMMITS:
             raise SyncError("the commit failed: " + ("; ".join(job.outcome) or "it was canceled"))
         if not running:
             raise SyncError("the sync process has exited; run `psdb sync resume`")

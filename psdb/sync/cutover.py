@@ -5,11 +5,14 @@ guarantee is then compared and repaired: definitions, time-series collections, `
 order of capped collections, and document counts. The commit succeeds only if no write has reached
 the source in the meantime. If it fails, the source accepts writes again and the sync can be
 resumed.
+
+With `--keepSourceOpen`, writes continue, and the target has those that preceded the commit.
 """
 
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
@@ -19,8 +22,9 @@ from pymongo.errors import PyMongoError
 
 from psdb.sync import accounts, catalog, write_block
 from psdb.sync.errors import SyncError
-from psdb.sync.follower import EventStream, Follower, mark_time
-from psdb.sync.job import CollectionProgress
+from psdb.sync.events import EventStream, mark_time
+from psdb.sync.follower import Follower
+from psdb.sync.job import BLOCKING_COMMITS, COMMIT, COMMIT_OPEN, CollectionProgress
 from psdb.sync.transfer import Transfer
 from psdb.sync.verification import Verifier
 
@@ -40,24 +44,28 @@ class Cutover:
     Args:
         follower: None if the source is copied once, without a change stream.
         retry: Runs an operation until it ends without a transient error.
-        block_writes: False if the user has stopped the writes.
+        request: One of `COMMITS`.
     """
 
     def __init__(
-        self, transfer: Transfer, follower: Follower | None, retry: Retry, *, block_writes: bool
+        self, transfer: Transfer, follower: Follower | None, retry: Retry, request: str
     ) -> None:
         self._transfer = transfer
         self._job = transfer.job
         self._follower = follower
         self._retry = retry
-        self._block_writes = block_writes
-        self._bypassing_users: list[str] | None = []
+        self._request = request
+        self._block_writes = request in BLOCKING_COMMITS
+        self._bypass = ""
 
     def run(self) -> list[str]:
         """Switch over, and return the report for the user."""
         source, began = self._transfer.source, time.monotonic()
+        if self._request == COMMIT:  # users may have been created since the request
+            self._retry(partial(write_block.require_no_bypass, source))
+        elif self._block_writes:
+            self._bypass = self._retry(partial(write_block.describe_bypass, source))
         if self._block_writes:
-            self._bypassing_users = self._retry(partial(write_block.bypassing_users, source))
             began = time.monotonic()
             self._retry(partial(write_block.set_write_block, source, blocked=True))
         try:
@@ -68,6 +76,7 @@ class Cutover:
             with suppress(PyMongoError, SyncError):  # `resume` does this again
                 self._transfer.define_all()  # suspends expiry
             raise
+        self._job.has_blocked_source = self._block_writes
         return [*report, *self._summary(time.monotonic() - began)]
 
     def _finish(self) -> list[str]:
@@ -91,15 +100,30 @@ class Cutover:
             return
         now = self._retry(partial(mark_time, self._transfer.source))
         self._retry(self._follower.step)
-        while not self._follower.has_passed(now) and not self._follower.late_writes:
+        while not self._follower.has_passed(now) and not self._forbidden_writes():
             self._retry(self._follower.step)
-        if writes := self._follower.late_writes:
+        if writes := self._forbidden_writes():
             state = "blocked" if self._block_writes else "declared stopped"
             raise SyncError(
                 f"the source received writes after they were {state} "
-                f"({write_block.describe_writes(writes)}). {self._bypass_warning()}"
+                f"({write_block.describe_writes(writes)}). {self._bypass}"
                 "Stop those clients, and commit again"
             )
+
+    def _forbidden_writes(self) -> Counter[str]:
+        if self._follower is None or self._request == COMMIT_OPEN:
+            return Counter()
+        return self._follower.late_writes
+
+    def _may_differ(self, ns: str) -> bool:
+        """Return whether writes to an open source explain a difference in a collection's count."""
+        if self._follower is None or self._request != COMMIT_OPEN:
+            return False
+        progress = self._job.collections.get(ns)
+        if progress is not None and progress.waiting:
+            return False
+        definition = self._retry(partial(catalog.read, self._transfer.source, ns))
+        return ns in self._follower.late_writes or not (definition and definition.has_change_events)
 
     def _repair(self) -> None:
         transfer, verifier = self._transfer, Verifier(self._transfer)
@@ -128,6 +152,7 @@ class Cutover:
                 for ns in pending
             }
             pending = [ns for ns, (source, target) in counts.items() if source != target]
+            pending = [ns for ns in pending if not self._may_differ(ns)]
             if not pending:
                 return
             self._drain()
@@ -160,24 +185,17 @@ class Cutover:
             return None
 
     def _summary(self, seconds: float) -> list[str]:
+        job, result = self._job, "the target has everything"
+        if self._request == COMMIT_OPEN or self._bypass:
+            result += " written before the commit"
+        if job.left_out:
+            result += f", except {', '.join(job.left_out)}"
         if not self._block_writes:
-            return ["the target has everything"]
-        duration = f"the switch took {seconds:.1f} s"
-        if self._bypassing_users == []:
-            closed = "the source rejects writes until `psdb sync reverse`"
-            return [f"the target has everything; {duration}, and {closed}"]
-        warning = (
-            f"warning: the source is not closed to all writers. {self._bypass_warning()}Their "
-            "later writes will not reach the target; `psdb sync verify` reports them"
-        )
-        return [f"the target has everything written so far; {duration}", warning]
-
-    def _bypass_warning(self) -> str:
-        if self._bypassing_users is None:
-            return (
-                "Users with the root or restore role bypass the write block, and listing them "
-                "requires the viewUser privilege. "
-            )
-        if self._bypassing_users:
-            return f"These users bypass the write block: {', '.join(self._bypassing_users)}. "
-        return ""
+            return [result]
+        remedy = "`psdb sync reverse`"
+        if job.rewrites_fields or job.way_back is None:
+            remedy = "you run db.adminCommand({setUserWriteBlockMode: 1, global: false}) on it"
+        summary = f"{result}; the switch took {seconds:.1f} s"
+        if self._bypass:
+            return [summary, f"{self._bypass}The source rejects other writes until {remedy}"]
+        return [f"{summary}, and the source rejects writes until {remedy}"]

@@ -2,8 +2,8 @@
 
 | File | Content |
 |---|---|
-| `job.json` | `{psdb: "sync", format: 2, …}` and the fields of `Job`, as Extended JSON |
-| `wanted` | The user's latest request: `run`, `pause`, `commit` or `commit stopped` |
+| `job.json` | `{psdb: "sync", format: 3, …}` and the fields of `Job`, as Extended JSON |
+| `wanted` | The user's latest request: `run`, `pause`, or one of `COMMITS` |
 | `lock` | Locked by the process that runs the sync |
 
 `job.json` is readable only by its owner, because connection strings can contain passwords.
@@ -26,13 +26,19 @@ from bson import DatetimeConversion, json_util
 from psdb.sync.errors import SyncError
 from psdb_world.platforms import system
 
-FORMAT: Final = 2
+FORMAT: Final = 3
 
 RUN: Final = "run"
 PAUSE: Final = "pause"
 COMMIT: Final = "commit"
 COMMIT_STOPPED: Final = "commit stopped"
 """Commit without blocking writes, because the user has stopped them."""
+COMMIT_BYPASSED: Final = "commit bypassed"
+"""Commit and block writes, although some users can bypass the block."""
+COMMIT_OPEN: Final = "commit open"
+"""Commit while the source continues to receive writes."""
+BLOCKING_COMMITS: Final = (COMMIT, COMMIT_BYPASSED)
+COMMITS: Final = (*BLOCKING_COMMITS, COMMIT_OPEN, COMMIT_STOPPED)
 
 PREPARING: Final = "preparing"
 """None of the selected namespaces existed on the target, and they are being created."""
@@ -77,8 +83,12 @@ class Job:
         once: Whether the source is copied once, without a change stream.
         without_refused: Whether namespaces that the target rejects are skipped.
         users: Whether users and roles are copied.
+        patterns_accepted: Whether each pattern has matched, or need not.
         secret: The key for masking.
         outdated_masks: Whether the target holds values masked by the algorithm of format 1.
+        former_names: For each renamed collection, the names whose `omit` and `mask` it inherits.
+        last_rename: The resume token's data of the last rename in `former_names`.
+        uuids: The source's UUID of each namespace, at a time up to which all renames are known.
         phase: `preparing`, `copying`, `following` or `committed`.
         token: The resume token of the source's change stream. After the commit, it marks the
         switch.
@@ -87,6 +97,7 @@ class Job:
         left_out: The skipped namespaces, each with the target's reason.
         behind_seconds: The age of the last applied event, or 0 if no event is pending.
         way_back: The target's resume token at the switch, where `reverse` starts.
+        has_blocked_source: Whether the commit has left the source's writes blocked.
         outcome: The report of the last commit, whether it succeeded or failed.
         began, updated: When the sync was created, and when this state was written.
     """
@@ -100,8 +111,12 @@ class Job:
     once: bool = False
     without_refused: bool = False
     users: bool = False
+    patterns_accepted: bool = False
     secret: str = field(default_factory=lambda: secrets.token_hex(16))
     outdated_masks: bool = False
+    former_names: dict[str, list[str]] = field(default_factory=dict)
+    last_rename: str = ""
+    uuids: dict[str, Any] | None = None
     phase: str = COPYING
     token: Any = None
     collections: dict[str, CollectionProgress] = field(default_factory=dict)
@@ -109,6 +124,7 @@ class Job:
     left_out: dict[str, str] = field(default_factory=dict)
     behind_seconds: float = 0.0
     way_back: Any = None
+    has_blocked_source: bool = False
     outcome: list[str] = field(default_factory=list)
     began: float = field(default_factory=time.time)
     updated: float = 0.0
@@ -149,6 +165,10 @@ class Job:
                 file.flush()
                 os.fsync(file.fileno())
             system.replace(temporary, directory / "job.json")
+
+    @property
+    def rewrites_fields(self) -> bool:
+        return bool(self.omit or self.mask)
 
     def namespaces(self) -> list[str]:
         """Return the namespaces that this sync owns on the target, views last."""

@@ -13,14 +13,14 @@ from typing import Final, TypeVar
 from pymongo.errors import OperationFailure, PyMongoError
 
 from psdb.cli.messages import error_summary
-from psdb.sync import accounts, catalog, type_probe
+from psdb.sync import accounts, catalog, pattern_check, type_probe
 from psdb.sync.cutover import Cutover
 from psdb.sync.deployment import Deployment
 from psdb.sync.errors import CreationError, SyncError, is_transient, rejection
 from psdb.sync.follower import Follower
 from psdb.sync.job import (
-    COMMIT,
     COMMIT_STOPPED,
+    COMMITS,
     COMMITTED,
     COPYING,
     FOLLOWING,
@@ -62,6 +62,10 @@ class Runner:
             self._follower = self._retry(partial(Follower, transfer, job.token))
             job.token = self._follower.token
         try:
+            self._retry(partial(pattern_check.require_matches, transfer.source, job))
+            job.patterns_accepted = True
+            if job.uuids is None:
+                self._retry(transfer.renames.survey)
             if job.views is None or job.outdated_masks:
                 self._retry(self._upgrade_job)
             if job.phase == COPYING and not job.namespaces():
@@ -169,8 +173,8 @@ class Runner:
                     )
             elif time.monotonic() >= self._next_save:
                 self._save()
-            if not self._copies and (job.once or request in (COMMIT, COMMIT_STOPPED)):
-                self._commit(block_writes=request == COMMIT and not job.once)
+            if not self._copies and (job.once or request in COMMITS):
+                self._commit(COMMIT_STOPPED if job.once else request)
                 return
 
     def _schedule_copies(self, pool: ThreadPoolExecutor) -> None:
@@ -182,9 +186,9 @@ class Runner:
             if ns not in self._copies:
                 self._copies[ns] = pool.submit(self._retry, partial(self._transfer.copy, ns))
 
-    def _commit(self, *, block_writes: bool) -> None:
+    def _commit(self, request: str) -> None:
         job = self._job
-        cutover = Cutover(self._transfer, self._follower, self._retry, block_writes=block_writes)
+        cutover = Cutover(self._transfer, self._follower, self._retry, request)
         try:
             job.outcome = cutover.run()
         except (PyMongoError, SyncError) as error:

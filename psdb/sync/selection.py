@@ -2,66 +2,104 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from fnmatch import fnmatchcase
-from typing import Any
+from typing import Any, Final, NamedTuple, Self
 
 from psdb.sync.errors import SyncError
 from psdb.sync.job import Job
 from psdb.sync.masking import Masker
+from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+
+_RENAME_COPY: Final = re.compile(r"[^.]+\.tmp\w+\.renameCollection")
+"""A rename across databases fills such a collection, and reports no earlier name."""
+
+
+class Rule(NamedTuple):
+    """An `--omit` or a `--mask`: a namespace pattern and the components of a field's path."""
+
+    flag: str
+    pattern: str
+    path: tuple[str, ...]
+
+    @classmethod
+    def parse(cls, flag: str, text: str) -> Self:
+        pattern, colon, path = text.partition(":")
+        if not colon or not pattern or not path:
+            raise SyncError(f"'{text}' is not a field: write it as shop.customers:address.street")
+        if path.split(".")[0] == "_id":
+            raise SyncError("_id cannot be omitted or masked, because it identifies the document")
+        return cls(flag, pattern, tuple(path.split(".")))
+
+    def __str__(self) -> str:
+        return f"{self.flag} '{self.pattern}:{'.'.join(self.path)}'"
+
+    def values(self, document: Document) -> list[Any]:
+        """Return the values of the field in a document."""
+        found: list[Any] = []
+
+        def collect(value: Any) -> Any:
+            found.append(value)
+            return value
+
+        _replace_at(document, self.path, collect)
+        return found
 
 
 class Selection:
     def __init__(self, job: Job) -> None:
-        self._include = job.include or ["*"]
-        self._exclude = job.exclude
-        self._skipped = job.left_out
+        self._job = job
         self._masker = Masker(bytes.fromhex(job.secret))
-        self._omitted = [_parse_field(text) for text in job.omit]
-        self._masked = [_parse_field(text) for text in job.mask]
+        self.rules = [Rule.parse("--omit", text) for text in job.omit]
+        self.rules += [Rule.parse("--mask", text) for text in job.mask]
 
     def includes(self, ns: str) -> bool:
         return (
-            any(fnmatchcase(ns, pattern) for pattern in self._include)
-            and not any(fnmatchcase(ns, pattern) for pattern in self._exclude)
-            and ns not in self._skipped
+            any(fnmatchcase(ns, pattern) for pattern in self._job.include or ["*"])
+            and not any(fnmatchcase(ns, pattern) for pattern in self._job.exclude)
+            and ns not in self._job.left_out
         )
 
+    def rules_for(self, ns: str) -> list[Rule]:
+        """Return the rules that match a collection's name, or a name that it had earlier."""
+        names = [ns, *self._job.former_names.get(ns, [])]
+        rules = [r for r in self.rules if any(fnmatchcase(name, r.pattern) for name in names)]
+        if rules != self.rules and any(map(_RENAME_COPY.fullmatch, names)):
+            rule = next(rule for rule in self.rules if rule not in rules)
+            raise SyncError(
+                f"{ns} was renamed from another database, and {rule} may have applied to it "
+                "there. Its documents were not copied: drop it on the source and resume, or start "
+                "a new sync"
+            )
+        return rules
+
     def is_masked(self, ns: str) -> bool:
-        return bool(_paths(self._masked, ns))
+        return bool(self._paths("--mask", ns))
 
     def rewrite(self, ns: str, raw: bytes) -> bytes:
         """Return a source document as the target stores it."""
-        if not self._omitted and not self._masked:
+        if not self.rules:
             return raw
-        raw = _rewrite(raw, _paths(self._omitted, ns), None)
-        return _rewrite(raw, _paths(self._masked, ns), self._masker.mask)
+        raw = _rewrite(raw, self._paths("--omit", ns), None)
+        return _rewrite(raw, self._paths("--mask", ns), self._masker.mask)
 
     def without_masked_fields(self, ns: str, raw: bytes) -> bytes:
-        return _rewrite(raw, _paths(self._masked, ns), None)
+        return _rewrite(raw, self._paths("--mask", ns), None)
+
+    def _paths(self, flag: str, ns: str) -> list[tuple[str, ...]]:
+        """Return a namespace's paths, without overlaps: masking twice would break equality."""
+        paths: list[tuple[str, ...]] = []
+        for path in sorted((r.path for r in self.rules_for(ns) if r.flag == flag), key=len):
+            if not any(path[: len(prefix)] == prefix for prefix in paths):
+                paths.append(path)
+        return paths
 
 
-def _parse_field(text: str) -> tuple[str, list[str]]:
-    """Split `namespace:path` into the namespace pattern and the components of the path."""
-    pattern, colon, path = text.partition(":")
-    if not colon or not pattern or not path:
-        raise SyncError(f"'{text}' is not a field: write it as shop.customers:address.street")
-    if path.split(".")[0] == "_id":
-        raise SyncError("_id cannot be omitted or masked, because it identifies the document")
-    return pattern, path.split(".")
-
-
-def _paths(fields: list[tuple[str, list[str]]], ns: str) -> list[list[str]]:
-    """Return the paths for a namespace, without overlaps: masking twice would break equality."""
-    paths: list[list[str]] = []
-    for path in sorted((path for pattern, path in fields if fnmatchcase(ns, pattern)), key=len):
-        if not any(path[: len(prefix)] == prefix for prefix in paths):
-            paths.append(path)
-    return paths
-
-
-def _rewrite(raw: bytes, paths: list[list[str]], replace: Callable[[Any], Any] | None) -> bytes:
+def _rewrite(
+    raw: bytes, paths: list[tuple[str, ...]], replace: Callable[[Any], Any] | None
+) -> bytes:
     if not paths:
         return raw
     document = bson_codec.decode(raw)
@@ -70,13 +108,19 @@ def _rewrite(raw: bytes, paths: list[list[str]], replace: Callable[[Any], Any] |
     return bson_codec.encode(document)
 
 
-def _replace_at(value: Any, path: list[str], replace: Callable[[Any], Any] | None) -> None:
+def _replace_at(value: Any, path: tuple[str, ...], replace: Callable[[Any], Any] | None) -> None:
     """Replace the values at a path, traversing arrays. Without `replace`, remove the field."""
+    first, rest = path[0], path[1:]
     if isinstance(value, list):
+        is_position = first.isdecimal() and int(first) < len(value)
+        if is_position and not any(isinstance(one, dict) and first in one for one in value):
+            raise SyncError(
+                f"--mask and --omit cannot name an array's element by its position ({first}): "
+                "a path without it applies to every element"
+            )
         for element in value:
             _replace_at(element, path, replace)
-    elif isinstance(value, dict) and path[0] in value:
-        first, *rest = path
+    elif isinstance(value, dict) and first in value:
         for name in [name for name in value if name == first]:  # an object can repeat a name
             if rest:
                 _replace_at(value[name], rest, replace)

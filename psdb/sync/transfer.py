@@ -30,6 +30,7 @@ from psdb.sync import catalog
 from psdb.sync.deployment import RAW_CODEC, Deployment, write_failure
 from psdb.sync.errors import SyncError, rejection
 from psdb.sync.job import CollectionProgress, Job
+from psdb.sync.renames import Renames
 from psdb.sync.selection import Selection
 from psdb_base import collection_definitions
 from psdb_base.collection_definitions import Definition
@@ -84,6 +85,7 @@ class Transfer:
         self.target = target
         self.job = job
         self.selection = Selection(job)
+        self.renames = Renames(source, job)
         self.unpaused = threading.Event()
         self.unpaused.set()
         self.stopped = False
@@ -336,6 +338,7 @@ class Transfer:
         """Write documents, and return the `_id`s of those rejected with DuplicateKey (11000)."""
         if not documents:
             return []
+        self.renames.catch_up(ns)
         raws = [self.selection.rewrite(ns, bytes(document.raw)) for document in documents]
         options = {"ordered": False, "bypassDocumentValidation": True}
         errors = self.target.write(

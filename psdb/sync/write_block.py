@@ -11,7 +11,7 @@ from pymongo.errors import OperationFailure
 from psdb.sync import catalog
 from psdb.sync.deployment import Deployment
 from psdb.sync.errors import SyncError, rejection
-from psdb.sync.follower import EventStream, event_namespaces, mark_time
+from psdb.sync.events import EventStream, event_namespaces, mark_time
 from psdb.sync.job import Job
 from psdb.sync.selection import Selection
 
@@ -31,7 +31,27 @@ def set_write_block(deployment: Deployment, *, blocked: bool) -> None:
         ) from None
 
 
-def bypassing_users(deployment: Deployment) -> list[str] | None:
+def require_no_bypass(source: Deployment) -> None:
+    """Raise SyncError unless the write block would stop every user."""
+    if bypass := describe_bypass(source):
+        raise SyncError(
+            f"the commit cannot close the source. {bypass}Their later writes would not reach the "
+            "target, so nothing was changed. Stop their clients, and commit with --allowLateWrites"
+        )
+
+
+def describe_bypass(source: Deployment) -> str:
+    """Return a sentence on the users whose writes the block does not stop, or "" without any."""
+    users = _bypassing_users(source)
+    if users is None:
+        return (
+            "Users with the root or restore role bypass the write block, and listing them "
+            "requires the viewUser privilege. "
+        )
+    return f"These users bypass the write block: {', '.join(users)}. " if users else ""
+
+
+def _bypassing_users(deployment: Deployment) -> list[str] | None:
     """Return the users whose writes the block does not stop, or None if they cannot be listed."""
     is_anonymous = not deployment.admin("connectionStatus")["authInfo"]["authenticatedUsers"]
     if is_anonymous and "psdb" in deployment.admin("buildInfo"):

@@ -23,6 +23,10 @@ _VIOLATIONS: Final = {
     "draining": "a draining shard still has chunks",
     "zoneViolation": "some chunks are outside their zone",
 }
+_MOVES: Final = ["MoveChunk", "MovePrimaryCoordinator", "ReshardingCoordinator"]
+"""The `desc` of the operations that move data between shards."""
+_FOR_MONITORS: Final = {"balancerCollectionStatus": "psdbBalancerStatus"}
+"""As in MongoDB, the role `clusterMonitor` may not run the former."""
 _NOTHING_TO_REPORT: Final = (
     Code.ILLEGAL_OPERATION,
     Code.NAMESPACE_NOT_FOUND,
@@ -37,8 +41,8 @@ def report(
 ) -> Document:
     """Return the balancer's state.
 
-    `enabled` is None if it is unknown. `pending` is work that remains, and `problems` is what needs
-    an operator. Raises ConnectionFailure if the router does not respond.
+    `enabled` is None if it is unknown. `pending` is running or remaining work, and `problems` is
+    what needs an operator. Raises ConnectionFailure if the router does not respond.
     """
     found: Document = {"enabled": None, "pending": [], "problems": []}
     if status := _ask(client, found, "balancerStatus", 1):
@@ -46,6 +50,8 @@ def report(
         found["problems"] += status.get("warnings", [])
     else:
         return found
+    moves = _ask(client, found, "currentOp", 1, desc={"$in": _MOVES})
+    found["pending"] += map(_move, moves.get("inprog", ()))
     for ns in namespaces[:COLLECTIONS_MAX]:
         reply = _ask(client, found, "balancerCollectionStatus", ns)
         if violation := reply.get("firstComplianceViolation"):
@@ -63,16 +69,37 @@ def report(
     return found
 
 
-def _ask(client: MongoClient[Document], found: Document, command: str, target: Any) -> Document:
+def _ask(
+    client: MongoClient[Document], found: Document, command: str, target: Any, **fields: Any
+) -> Document:
     """Run a status command. A refusal becomes one of the problems, and returns an empty reply."""
     try:
-        return client.admin.command(command, target)
+        return client.admin.command(command, target, **fields)
     except OperationFailure as error:
+        if error.code == Code.UNAUTHORIZED and command in _FOR_MONITORS:
+            return _ask(client, found, _FOR_MONITORS[command], target)
         if error.code == Code.UNAUTHORIZED:
             found["problems"].append(f"this user may not run {command}")
         elif error.code not in _NOTHING_TO_REPORT:
             found["problems"].append(f"{command} failed: {error_summary(error)}")
         return {}
+
+
+def _move(row: Document) -> str:
+    """Describe an entry of `currentOp` that moves data, with its progress."""
+    command = row["command"]
+    if row["desc"] == "MoveChunk":
+        low, high = (bound(command["range"][side]) for side in ("min", "max"))
+        text = f"moving the range from {low} up to {high} to {command['toShard']}"
+    elif row["desc"] == "MovePrimaryCoordinator":
+        text = f"movePrimary to {command['to']} is running"
+    else:
+        text = f"{row['provenance']} is running"
+    if "documentsCopied" in row:
+        text += f"; documents copied: {row['documentsCopied']}"
+    if "approxDocumentsToCopy" in row:
+        text += f" of about {row['approxDocumentsToCopy']}"
+    return f"{row['ns']}: {text}"
 
 
 def _drain(reply: Document) -> str:

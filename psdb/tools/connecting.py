@@ -54,7 +54,7 @@ def context() -> ssl.SSLContext | None:
             settings["tlsCertificateKeyFile"],
             password=lambda: settings.get("tlsCertificateKeyFilePassword") or "",
         )
-    insecure = settings.get("tlsAllowInvalidCertificates", False)
+    insecure = settings.get("tlsAllowInvalidCertificates") or settings.get("tlsInsecure")
     tls.check_hostname = not (insecure or settings.get("tlsAllowInvalidHostnames"))
     tls.verify_mode = ssl.CERT_NONE if insecure else ssl.CERT_REQUIRED
     return tls

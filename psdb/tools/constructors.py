@@ -6,6 +6,7 @@ import base64
 import secrets
 import struct
 import time
+import uuid
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -81,9 +82,7 @@ def _sixteen_bytes(text: str, subtype: int) -> Binary:
 def _uuid(text: str | None = None) -> Binary:
     if text is not None:
         return _sixteen_bytes(text, 4)
-    data = bytearray(secrets.token_bytes(16))
-    data[6], data[8] = data[6] & 0x0F | 0x40, data[8] & 0x3F | 0x80  # version 4, RFC 4122
-    return Binary(bytes(data), 4)
+    return Binary(uuid.UUID(bytes=secrets.token_bytes(16), version=4).bytes, 4)
 
 
 def _vector(header: int, code: str, values: list[Any], padding: int = 0) -> Binary:

@@ -117,7 +117,7 @@ class Servers:
         try:
             health = await self.run(address, {"psdbHealth": 1, "check": check})
         except PyMongoError as error:
-            if getattr(error, "code", None) == Code.COMMAND_NOT_FOUND:  # MongoDB, or version 0.4.0
+            if getattr(error, "code", None) == Code.COMMAND_NOT_FOUND:  # MongoDB
                 return greeted
             return Answer(address, greeted.hello, of_error(address, error))
         return Answer.of(address, greeted.hello, health)

@@ -14,7 +14,7 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.identifiers.addresses import PROBE_ADDRESS
+from psdb_base.identifiers.addresses import PROBE_ADDRESS, split_address
 from psdb_wire.frames import FrameReader, build_op_msg, parse
 
 _READ_BYTES: Final = 65536
@@ -25,11 +25,10 @@ def connect(
     address: str, timeout_seconds: float, tls: ssl.SSLContext | None
 ) -> Iterator[socket.socket]:
     """Open a connection, which a server on this machine does not log."""
-    host, _, port = address.rpartition(":")
-    host = host.strip("[]")
+    host, port = split_address(address)
     source = (PROBE_ADDRESS, 0) if host == "127.0.0.1" and sys.platform == "linux" else None
     with (
-        socket.create_connection((host, int(port)), timeout_seconds, source) as plain,
+        socket.create_connection((host, port), timeout_seconds, source) as plain,
         plain if tls is None else tls.wrap_socket(plain, server_hostname=host) as connection,
     ):
         yield connection

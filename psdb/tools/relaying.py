@@ -15,10 +15,8 @@ from pymongo.errors import ConnectionFailure, NotPrimaryError, OperationFailure
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 
-_TOO_OLD: Final = "the router must be PSDB, later than version 0.6.0, to ask it"
 _REFUSALS: Final[dict[int | None, str]] = {
-    Code.BAD_VALUE: _TOO_OLD,
-    Code.COMMAND_NOT_FOUND: _TOO_OLD,
+    Code.COMMAND_NOT_FOUND: "the router must be PSDB to ask it",
     Code.NODE_NOT_FOUND: "the router does not know it",
     Code.UNAUTHORIZED: "the router asks it only for a user with the role clusterMonitor",
 }
@@ -50,7 +48,7 @@ def greet(router: MongoClient[Document], address: str) -> Document:
 
 
 def has_unenforced_users(router: MongoClient[Document], address: str) -> bool:
-    """Like `topology.has_unenforced_users`. Members up to version 0.6.0 do not say."""
+    """Like `topology.has_unenforced_users`. A member that refuses to say has none."""
     try:
         return bool(run(router, address, {"psdbHealth": 1}).get("hasUnenforcedUsers"))
     except OperationFailure:

@@ -15,7 +15,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
 from psdb_router.catalog.attempts import note_confirmed
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.catalog.routing_table import RoutingTable, ShardTarget
 from psdb_router.catalog.stale_retry import stale_placement
 from psdb_router.cursors import CursorOwners
 from psdb_router.transactions.sessions import RoutedTransaction, with_body
@@ -99,7 +99,7 @@ class Forwarder:
         return reply
 
     async def forward_and_rewrite(
-        self, request: Request, placement: Target, rewrite: Callable[[Document], Document]
+        self, request: Request, placement: ShardTarget, rewrite: Callable[[Document], Document]
     ) -> Any:
         """Forward a command and rewrite a successful reply; return an error reply unchanged."""
         reply = await self.forward(request, placement.channel, placement.routed)

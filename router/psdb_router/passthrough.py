@@ -19,6 +19,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.pausing import CHECK
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.forwarder import deliver
+from psdb_router.housekeeping import Housekeeping
 from psdb_router.snapshot_reads import pin_snapshot_time
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.declarations.table import WRITES, names_where
@@ -82,16 +83,21 @@ class Passthrough:
         connection: The client's connection; a shard in this process runs requests on its behalf.
         body: The client's command, with the values of its `let`.
         examined: The work of the shards' cursors, as far as their replies show it.
+        housekeeping: Releases its cursors on the shards.
         op: The operation that owns the subrequests; for a cursor, the latest getMore.
         query: The context of the client's command, also during a getMore.
         reached: The shards on which it has opened cursors.
     """
 
-    __slots__ = ("_name", "_routing", "body", "connection", "examined", "op", "query", "reached")
+    __slots__ = (
+        "_name", "_routing", "body", "connection", "examined", "housekeeping", "op", "query",
+        "reached",
+    )  # fmt: skip
 
     def __init__(self, request: Request[Any], body: Document, name: str) -> None:
         self._name = name
         self._routing = request.node.routing
+        self.housekeeping: Housekeeping = request.node.housekeeping
         self.query: QueryContext = request.node.contexts.of(request)
         self.connection = request.connection
         self.body = body | {"let": let} if (let := self.query.literal_let()) else body
@@ -167,7 +173,7 @@ class Passthrough:
         """Encode a subrequest, which may then be sent to several shards."""
         command, name = {**command, "$db": db}, next(iter(command))
         if self._name and name in _DESTRUCTIVE and self.op.transaction is None:
-            command["$client"] = {"command": self._name}  # a field that older shards ignore
+            command["$client"] = {"command": self._name}
         if name in _EVALUATING:  # a view can read the time even if the command does not
             command |= self.query.runtime_constants
         body = bson_codec.encode(command)

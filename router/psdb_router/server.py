@@ -7,7 +7,7 @@ component refers back to the router.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,7 +22,7 @@ from psdb_router.accounts import RoutedAccounts
 from psdb_router.catalog import reachability
 from psdb_router.catalog.attempts import note_confirmed
 from psdb_router.catalog.cluster_time import ClusterTimeFetcher
-from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.catalog.routing_table import RoutingTable, ShardTarget
 from psdb_router.catalog.targeting import exact_key
 from psdb_router.config_servers import ConfigServers
 from psdb_router.cursors import CursorDirectory, CursorOwners
@@ -48,6 +48,7 @@ from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.middleware import Admission, Middleware, MiddlewareStack
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
+from psdb_server.node_base import NodeBase
 from psdb_server.node_findings import of_server
 from psdb_server.peers.pools import pool_counts
 from psdb_server.peers.replica_set import ReplicaSetShard
@@ -91,12 +92,12 @@ class Router(Node):
         super().__init__(world, table, options)
         self._value_clock = clock or ValueClock(world.clock, self.clock)
         self.clock = clock = clock or self.clock
-        self._foreign_writes: dict[bytes, int] = {}
         catalog = ConfigServers(world, config)
         self.routing = routing = self.routing_table(catalog, connect, self._foreign_database, clock)
         self.accounts: RoutedAccounts = RoutedAccounts(
             catalog, world.clock, self.parameters, self.proofs
         )
+        self.local_members: Sequence[NodeBase] = ()  # those in this process, which have no port
         self.owners = CursorOwners(world.clock)
         self.forwarder = Forwarder(routing, self.owners)
         history = ShardHistory(routing, world.clock, clock)
@@ -145,7 +146,6 @@ class Router(Node):
             world=self.world,
             config=self.routing.config,
             reply_times=self.reply_times,
-            last_writes=self._foreign_writes,
         )
 
     # -- hooks of `Node` ---------------------------------------------------------------------------
@@ -189,7 +189,7 @@ class Router(Node):
         db, _, name = namespace.partition(".")
         if (placement := self.routing.known(db, name)) is None:
             return ""
-        if isinstance(placement, Target):
+        if isinstance(placement, ShardTarget):
             return placement.shard
         key = exact_key(placement.pattern, selector(), None)
         return "" if key is None else placement.shard_of(key)
@@ -280,6 +280,7 @@ class Router(Node):
         return [
             *reachability.findings(self.routing, self.world.network),
             *of_server(self, self.host),
+            *(one.served_by(self.host) for node in self.local_members for one in node.findings()),
         ]
 
     def status_sections(self) -> Document:

@@ -61,7 +61,7 @@ def fixed_time(request: Request) -> Timestamp | None:
 def subquery_time(op: Operation) -> Timestamp | None:
     """Return the time of a snapshot read, unless the whole read can start again at a later one.
 
-    Such a retry needs no config server, and works on shards of every release.
+    Such a retry needs no config server.
     """
     if op.snapshot is None or not (op.snapshot.is_given or op.name == "getMore" or op.has_effect):
         return None

@@ -9,7 +9,7 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import Target
+from psdb_router.catalog.routing_table import ShardTarget
 from psdb_server.declarations.table import names_where
 
 _REPORTED_COMMANDS: Final = sorted(names_where(lambda row: row.counts_targets))
@@ -20,7 +20,7 @@ class TargetingMetrics:
     def __init__(self) -> None:
         self._counts: Counter[tuple[str, str]] = Counter()
 
-    def count(self, command: str, placement: Target | ChunkMap, shards: int) -> None:
+    def count(self, command: str, placement: ShardTarget | ChunkMap, shards: int) -> None:
         """Record that a command on a collection was sent to a number of shards."""
         if not isinstance(placement, ChunkMap):
             scope = "unsharded"

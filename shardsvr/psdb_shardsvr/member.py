@@ -120,7 +120,7 @@ class Member(Node):
         replica_set: None on a standalone.
         replication: The role of `replica_set`, or that of a standalone.
         commits: The two-phase commits that this shard coordinates.
-
+        before_new_user: Called before `createUser` stores a user.
     """
 
     role = "mongod"
@@ -153,6 +153,7 @@ class Member(Node):
         self.profiler = Profiler(PROFILING_MODES.index(profiling.get("mode", "off")))
         self.settings = Settings(self.storage, self.catalog)
         self.accounts: AccountStore = AccountStore(self.storage, self.catalog)
+        self.before_new_user: Callable[[], None] = lambda: None
         self.backups = Backups()
         self.newest_entry = NewestEntry()
         self.change_streams = ChangeStreams(self.storage, self.settings, world.clock)

@@ -48,12 +48,12 @@ def test_a_member_of_the_kubernetes_manifest(slim):
         assert owners(project) == {"10001"}
 
 
-@pytest.mark.parametrize(("volume", "key"), [(10001, None), (0, 10001), (10001, 999)])
-def test_private_files_and_then_the_volume_select_the_user(slim, mount, volume, key):
-    volumes = [mount("/data/db", owner=volume), mount("/keys", {"k": "secret"}, key or 0, 0o400)]
-    with slim(volumes=volumes, command=["--keyFile=/keys/k" if key else "mongod"]) as project:
+@pytest.mark.parametrize(("owner", "uid"), [(10001, 10001), (999, 999), (0, 999)])
+def test_the_files_in_the_volume_select_the_user(slim, mount, owner, uid):
+    volumes = [mount("/data/db", {"notes": ""}, owner), mount("/keys", {"k": "secret"}, uid, 0o400)]
+    with slim(volumes=volumes, command=["--keyFile=/keys/k"]) as project:
         project.up()
-        assert owners(project) == {str(key or volume)}
+        assert owners(project) == {str(uid)}
 
 
 @pytest.mark.parametrize("more", [["CHOWN"], []])

@@ -75,9 +75,9 @@ def test_only_the_acquisition_and_the_fast_path_check_versions():
 
 def test_only_the_acquisition_decides_what_an_operation_holds():
     assert users(
-        SHARD, r"\bAcquisition\(|\bScope\(\s*\w+\.(_state|sharding)|sections\.writing\("
+        SHARD, r"\bAcquisition\(|\bShardScope\(\s*\w+\.(_state|sharding)|sections\.writing\("
     ) == {
         "fast_path/base",
         "sharding/acquisitions",
-        "writes/selections",  # one multi-document statement, under its `Scope`
+        "writes/selections",  # one multi-document statement, under its `ShardScope`
     }

@@ -24,10 +24,10 @@ BANNED = {
     "eval",
     "exec",
     "import pickle",
-    "import uuid",
     "print",
     "random.random",
     "uuid.uuid4",
+    "uuid4",
 }
 """The calls and imports that no module may have."""
 SYSTEM_MODULES = (
@@ -40,6 +40,7 @@ REAL_WORLD = ("lib/psdb_world/", "psdb/")
 """The implementation of the ports, and the launchers and clients, which are never simulated."""
 EXEMPT = {
     "lib/psdb_base/numpy_support.py": {"import os", "import threading"},
+    "lib/psdb_server/diagnostics/control_groups.py": {"import os"},
     "lib/psdb_server/diagnostics/host_info.py": {"import os", "import socket", "import subprocess"},
     "lib/psdb_server/diagnostics/process_info.py": {
         "import os",
@@ -154,6 +155,7 @@ def test_long_work_yields_only_through_the_pausing_module() -> None:
         "sleep(0)": {
             "lib/psdb_base/scheduling/scheduler.py",
             "lib/psdb_query/stages/grouping/facet.py",  # lets the other branches run
+            "psdb/mock/clients.py",  # lets a new task start, on the application's loop
             "shardsvr/psdb_shardsvr/catalog/local_catalog.py",  # lets a new task start
         },
         ".call_soon(": SCHEDULES_CALLBACKS,

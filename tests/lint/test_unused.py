@@ -27,12 +27,18 @@ PUBLIC = {
     "psdb",
     "psdb.embedded.async_client",
     "psdb.embedded.client",
+    "psdb.mock",
+    "psdb.mock.clients",
+    "psdb.mock.gridfs",
     "psdb.pytest_plugin",
     "psdb.testing.clock",
     "psdb.testing.deployments",
 }
 """The API for applications and their tests."""
 KEPT = {
+    "find_spec",  # importlib calls it
+    "get_completions",  # prompt_toolkit does
+    "atexit",  # weakref.finalize reads it
     "has_location",  # importlib reads it
     # asyncio and ctypes call these.
     "_asyncio_future_blocking",

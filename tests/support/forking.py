@@ -231,7 +231,7 @@ def _serve(descriptor: int) -> None:
                 try:
                     importlib.import_module(module)
                 except ModuleNotFoundError as error:
-                    if error.name not in optional.PACKAGES:
+                    if error.name not in (*optional.PACKAGES, "pyarrow"):
                         raise
     scratch = Path(tempfile.mkdtemp(prefix="psdb-"))  # with one, the children die with the parent
     TestForkLoop(socket.socket(fileno=descriptor), os.dup(0), main_then_flush, scratch).run([])

@@ -12,7 +12,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.pausing import pace
 from psdb_query.search.fulltext.definition import parse_definition
 from psdb_query.search.fulltext.query import parse_query
-from psdb_query.search.model import Scope
+from psdb_query.search.model import SearchScope
 
 Doc = dict[str, Any]
 
@@ -110,7 +110,7 @@ class Index:
 
     def results(self, spec: Doc, **scope: Any) -> Any:
         self.advance()
-        return parse_query(spec, "$search").search(self.contents, Scope(**scope))
+        return parse_query(spec, "$search").search(self.contents, SearchScope(**scope))
 
     def scores(self, spec: Doc) -> dict[int, float]:
         return {hit.key: hit.score for hit in self.results(spec).hits()}
@@ -129,4 +129,4 @@ class Index:
     def meta(self, spec: Doc) -> Doc:
         self.advance()
         query = parse_query(spec, "$searchMeta")
-        return query.combine([query.search(self.contents, Scope()).summary()])
+        return query.combine([query.search(self.contents, SearchScope()).summary()])

@@ -10,6 +10,7 @@ import pytest
 from support.sources import ROOT
 
 RELEASES = {
+    "0.9.0": "c3b0a191",
     "0.8.0": "92bc80e3",
     "0.7.0": "2dc39a79",
     "0.6.0": "298ba9ce",
@@ -17,6 +18,8 @@ RELEASES = {
     "0.4.0": "8f3741fe",
     "0.3.0": "69fc1042",
 }
+LATEST = next(iter(RELEASES))
+"""The only release whose servers work with those of this checkout."""
 SOURCE_ROOTS = ("", "configsvr", "lib", "router", "shardsvr")
 
 

@@ -143,7 +143,7 @@ _BY_MODULE = {
     "psdb_query.stages.grouping.group": {"_COALESCED_DOCUMENTS": FEW},
     "psdb_query.stages.joins.full_read": {"COLUMN_SPEEDUP": FEW, "QUERY_WORK": (0, 1, 2)},
     "psdb_query.stages.joins.lookup": {"_BULK_UNWIND_MAX": FEW},
-    "psdb_query.stages.joins.lookup_plans": {
+    "psdb_query.stages.joins.join_algorithms": {
         "LOOKUP_VALUES": FEW,
         "_CACHE_BYTES": SIZES,
         "_SCAN_BLOCK": FEW,
@@ -215,8 +215,8 @@ _BY_MODULE = {
         "_CONDITIONS_MAX": FEW,
         "_OPERANDS_MAX": FEW,
     },
-    "psdb_shardsvr.planning.lookup_plans": {"KEYS_MAX": FEW},
-    "psdb_shardsvr.planning.lookups": {
+    "psdb_shardsvr.planning.index_lookup_plans": {"KEYS_MAX": FEW},
+    "psdb_shardsvr.planning.index_lookups": {
         "SORTED_BYTES_MAX": SIZES,
         "_ENTRIES_PER_RECORD": FEW,
         "_FIRST_BATCH": FEW,

@@ -189,13 +189,13 @@ class Balancer:
             placement = self.placement_of(row)
             for shard in sorted({chunk["shard"] for chunk in placement.chunks}):
                 owned = [chunk for chunk in placement.chunks if chunk["shard"] == shard]
-                if not coordinator.runs_of(owned, placement.zones):
+                if not coordinator.runs_of(cluster, row, owned, placement.zones):
                     continue  # the common case, which needs no lock
                 async with cluster.coordinators.lock(ns):
                     await cluster.store.ready("chunks")
                     if cluster.store.find("collections", ns) != row:
                         break
-                    count = coordinator.merge_runs(cluster.store, ns, shard)
+                    count = coordinator.merge_runs(cluster, ns, shard)
                 if count:
                     await cluster.store.note("autoMerge", ns, {"shard": shard, "merged": count})
 

@@ -21,7 +21,6 @@ from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_configsvr.catalog.settings import Settings
 from psdb_configsvr.catalog.store import CatalogStore, Changes
 
-_HISTORY_MAX: Final = 5
 PERMITTED: Final = "permitMigrations"
 _BY_BOUNDS: Final = "uuid_1_min_1"
 _BY_VERSION: Final = "uuid_1_lastmod_1"
@@ -273,9 +272,11 @@ def reassign(
     donor: str,
     recipient: str,
     more: Changes,
+    oldest_snapshot: Timestamp,
 ) -> None:
     """Reassign a range within one chunk to `recipient`, and write `more` in the same log entry.
 
+    Its history keeps every owner since `oldest_snapshot`.
     Raises ConflictingOperationInProgress (117) if the donor does not own the range.
     """
     chunk = chunk_map.at(bounds["min"])
@@ -287,6 +288,7 @@ def reassign(
     major = chunk_map.version.time + 1
     since = store.clock.tick()
     history = [{"validAfter": since, "shard": recipient}, *chunk.get("history", [])]
+    recent = sum(entry["validAfter"] > oldest_snapshot for entry in history)
     moved: Document = {
         **{name: value for name, value in chunk.items() if name != "jumbo"},
         "min": bounds["min"],
@@ -294,7 +296,7 @@ def reassign(
         "shard": recipient,
         "lastmod": Timestamp(major, 0),
         "onCurrentShardSince": since,
-        "history": history[:_HISTORY_MAX],
+        "history": history[: recent + 1],
     }
     rest = _remainders(store, chunk_map, chunk, bounds, major)
     if not rest:

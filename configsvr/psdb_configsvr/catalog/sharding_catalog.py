@@ -178,10 +178,8 @@ async def _data_sizes(cluster: ClusterContext) -> dict[str, float]:
         try:
             async with asyncio.timeout(_SIZE_SECONDS):
                 reply = await cluster.peers.hand_over(row["host"], {"_shardsvrDataSize": 1})
-        except TimeoutError:
+        except (MongoError, TimeoutError):
             return _FULL
-        except MongoError as error:
-            return 0 if error.code == Code.COMMAND_NOT_FOUND else _FULL  # not upgraded yet
         return float(reply["size"])
 
     rows = [row for row in cluster.store.shards() if not row.get("draining")]

@@ -110,5 +110,6 @@ COMMANDS = (
     bind("balancerStatus", status),
     bind("balancerStop", stop),
     bind("configureCollectionBalancing", configure),
+    bind("psdbBalancerStatus", collection_status),
     bind("setAllowMigrations", allow_migrations),
 )

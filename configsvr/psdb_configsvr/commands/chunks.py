@@ -177,7 +177,7 @@ async def merge_all(request: Request[ConfigMember]) -> Reply:
     most = request.args.get("maxNumberOfChunksToMerge", CHUNKS_MAX)
     async with cluster.coordinators.lock(ns):
         await cluster.store.ready("chunks")
-        count = merge_runs(cluster.store, ns, shard, most)
+        count = merge_runs(cluster, ns, shard, most)
     if count:
         await cluster.store.note("autoMerge", ns, {"shard": shard, "merged": count})
     return {}

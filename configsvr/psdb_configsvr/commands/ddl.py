@@ -8,7 +8,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import check_pattern
 from psdb_configsvr.catalog import engines, routing
-from psdb_configsvr.ddl.alter_collection import ALTER, join
+from psdb_configsvr.ddl.alter_collection import ALTER
 from psdb_configsvr.ddl.create_indexes import CREATE_INDEXES, state_document
 from psdb_configsvr.ddl.drop_collection import DROP
 from psdb_configsvr.ddl.drop_database import DROP_DATABASE
@@ -32,12 +32,6 @@ async def alter_collection(request: Request[ConfigMember]) -> Reply:
     document |= {name: args[name] for name in ("uuid", "partial") if name in args}
     await wait_for_database(request.node.cluster, request.op, str(request.target))
     return await run_coordinator(request, ALTER, request.node.cluster, document)
-
-
-async def join_alterations(request: Request[ConfigMember]) -> Reply:
-    """Serve a router of version 0.4.0, which sends `createIndexes` to the shards itself."""
-    await join(request.node.cluster, str(request.target))
-    return {}
 
 
 async def create_indexes(request: Request[ConfigMember]) -> Reply:
@@ -131,7 +125,6 @@ COMMANDS = (
     bind("_configsvrAlterCollection", alter_collection),
     bind("_configsvrAwaitDrop", await_drop),
     bind("_configsvrCreateIndexes", create_indexes),
-    bind("_configsvrJoinAlterations", join_alterations),
     bind("_configsvrDropCollection", drop_collection),
     bind("_configsvrDropDatabase", drop_database),
     bind("movePrimary", move_primary),

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_configsvr.catalog import chunks
+from psdb_configsvr.catalog import chunks, engines
 from psdb_configsvr.catalog.routing import (
     OUTCOMES,
     database_for_shards,
@@ -20,6 +21,8 @@ from psdb_configsvr.foreign.leases import LEASE_SECONDS, WAIT_SECONDS
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.shards import barriers
 from psdb_server.dispatch.command import Reply, Request, bind
+from psdb_shardsvr.catalog.settings import WRITE_BLOCK
+from psdb_shardsvr.commands.settings.cluster_settings import set_user_write_block_mode
 
 
 async def get_routing(request: Request[ConfigMember]) -> Reply:
@@ -95,6 +98,7 @@ async def commit_migration(request: Request[ConfigMember]) -> Reply:
         args["fromShard"],
         args["toShard"],
         [(OUTCOMES, outcome_row(cluster.store, args["id"], "committed", chunk_map.ns))],
+        cluster.oldest_snapshot(),
     )
     return {}
 
@@ -120,7 +124,15 @@ async def lease(request: Request[ConfigMember]) -> Reply:
         seals[db] = now + WAIT_SECONDS
     elif barriers.is_being_dropped(cluster, db) and not request.args["begun"]:
         return {"seconds": 0.0}
-    return {"seconds": LEASE_SECONDS}
+    return {"seconds": LEASE_SECONDS, "writesBlocked": bool(request.node.settings.get(WRITE_BLOCK))}
+
+
+async def set_write_block(request: Request[ConfigMember]) -> Reply:
+    """Routers enforce the block on external shards, and learn of it with their next lease."""
+    reply = await set_user_write_block_mode(request)
+    if request.args["global"] and engines.for_routers(request.node.cluster.store)["away"]:
+        await asyncio.sleep(WAIT_SECONDS)
+    return reply
 
 
 COMMANDS = (
@@ -130,4 +142,5 @@ COMMANDS = (
     bind("_configsvrGetRouting", get_routing),
     bind("_configsvrReadRouting", get_routing),
     bind("_configsvrLease", lease),
+    bind("setUserWriteBlockMode", set_write_block),
 )

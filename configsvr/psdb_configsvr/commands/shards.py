@@ -94,11 +94,6 @@ async def get_database(request: Request[ConfigMember]) -> Reply:
     return {"database": row}
 
 
-async def list_databases(request: Request[ConfigMember]) -> Reply:
-    """Return the documents of `config.databases`."""
-    return {"databases": request.node.cluster.store.documents("databases")}
-
-
 async def report_router(request: Request[ConfigMember]) -> Reply:
     """Record a router's heartbeat in `config.mongos`."""
     cluster = request.node.cluster
@@ -127,7 +122,6 @@ COMMANDS = (
     bind("_configsvrAddShard", register_shard),
     bind("_configsvrGetDatabase", get_database),
     bind("_configsvrGetShards", get_shards),
-    bind("_configsvrListDatabases", list_databases),
     bind("_configsvrReportRouter", report_router),
     bind("addShard", detached(add_shard)),
     bind("getShardMap", shard_map),

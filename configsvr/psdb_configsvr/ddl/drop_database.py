@@ -93,7 +93,7 @@ async def _close(change: Coordinator[ClusterContext], primary: str | None) -> Bi
     cluster, shards = change.context, [] if primary is None else [primary]
     identifier: Binary | None = change.document.get("attempt")
     if identifier is None or cluster.store.find(routing.OUTCOMES, identifier) is not None:
-        return await block(change, shards)  # 0.8.0 began the drop, or let a shard fence it
+        return await block(change, shards)  # the state document of 0.8.0 has no barrier
     for shard in shards:
         await command_on(cluster, shard, {"_shardsvrBlock": 1, "id": identifier, "ns": change.ns})
     return identifier

@@ -49,8 +49,7 @@ async def _clone(change: Coordinator[ClusterContext]) -> None:
     old, target = row["primary"], shard_row(cluster.store, change.document["to"])
     await _create_sharded_collections(cluster, db, target["_id"])
     identifier = await change.new_attempt(blocked=[old])
-    if not await raise_barrier(change, old):
-        await enter_critical_sections(change, identifier, db)
+    await raise_barrier(change, old)
     await command_on(
         cluster,
         old,

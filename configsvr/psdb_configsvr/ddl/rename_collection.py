@@ -106,7 +106,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
         blocked=[row["_id"] for row in cluster.store.shards()],
         attemptTo=Binary(cluster.store.world.random.uuid(), 4),
     )
-    await participants.check_upgraded(change)
+    await participants.check_ready(change)
     for section in _sections(change):
         await participants.enter_critical_sections(change, *section)
     source = await _validated_source(change)

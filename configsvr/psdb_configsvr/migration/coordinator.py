@@ -231,11 +231,17 @@ async def cut_end(
     return points[0] if points else high
 
 
-def runs_of(owned: list[Document], zones: Zones) -> list[list[Document]]:
-    """Return the runs of adjacent chunks within zone bounds, excluding jumbo chunks."""
+def runs_of(
+    cluster: ClusterContext, row: Document, owned: list[Document], zones: Zones
+) -> list[list[Document]]:
+    """Return the runs of adjacent chunks within zone bounds, for the collection of a `row`.
+
+    They exclude jumbo chunks, and those whose former owner a snapshot may need: a merge forgets it.
+    """
     runs: list[list[Document]] = []
+    settled = max(row["timestamp"], cluster.oldest_snapshot())
     for chunk in owned:
-        if chunk.get("jumbo"):
+        if chunk.get("jumbo") or chunk.get("onCurrentShardSince", settled) > settled:
             continue
         last = runs[-1][-1] if runs else None
         if last is not None and last["max"] == chunk["min"] and not zones.is_bound(chunk["min"]):
@@ -245,11 +251,11 @@ def runs_of(owned: list[Document], zones: Zones) -> list[list[Document]]:
     return [run for run in runs if len(run) > 1]
 
 
-def merge_runs(store: CatalogStore, ns: str, shard: str, most: int = CHUNKS_MAX) -> int:
+def merge_runs(cluster: ClusterContext, ns: str, shard: str, most: int = CHUNKS_MAX) -> int:
     """Merge at most `most` of a shard's adjacent chunks, and return how many were eliminated."""
+    store, eliminated = cluster.store, 0
     chunk_map = chunks.map_of(store, ns)
-    eliminated = 0
-    for run in runs_of(chunk_map.of_shard(shard), Zones(store, chunk_map)):
+    for run in runs_of(cluster, chunk_map.row, chunk_map.of_shard(shard), Zones(store, chunk_map)):
         part = run[:most]
         most -= len(part)
         if len(part) > 1:

@@ -118,7 +118,7 @@ class Resharding(Coordinator[ClusterContext]):
         parts = await layout.lay_out(cluster, source, self.document)
         attempt = await self.new_attempt(blocked=[row["_id"] for row in cluster.store.shards()])
         self._transfer = transfer = Transfer(source, attempt, self.document["key"], parts)
-        await participants.check_upgraded(self)
+        await participants.check_ready(self)
         await self._check_nothing_stranded(source)
         for shard in sorted({source.primary, *transfer.recipients}):
             await participants.command_on(
@@ -150,15 +150,9 @@ class Resharding(Coordinator[ClusterContext]):
                 self.context, shard, {"_shardsvrDescribePart": 1, "ns": self.ns}
             )
             if part["exists"] and part["uuid"] != source.first["uuid"]:
-                # A shard of 0.7.0 or earlier replaces any empty collection.
-                if shard not in source.parts and not part.get("isReplaceable", not part["count"]):
+                if shard not in source.parts and not part["isReplaceable"]:
                     raise in_the_way(self.ns, shard)
-            try:
-                reply = await participants.command_on(self.context, shard, command)
-            except MongoError as error:
-                if error.code == Code.COMMAND_NOT_FOUND:  # the shard is not upgraded yet
-                    continue
-                raise
+            reply = await participants.command_on(self.context, shard, command)
             if reply["count"]:
                 raise stranded.refusal(self.ns, shard)
 

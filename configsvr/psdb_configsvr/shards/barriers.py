@@ -35,16 +35,10 @@ _PRIMARY_SHARD_SECONDS: Final = 15.0
 _PAUSE_SECONDS: Final = 0.2
 
 
-async def raise_barrier(change: Coordinator[ClusterContext], shard: str) -> bool:
-    """Raise the latest attempt's barrier on a shard. Return False if it runs 0.8.0 or earlier."""
+async def raise_barrier(change: Coordinator[ClusterContext], shard: str) -> None:
+    """Raise the latest attempt's barrier on a shard."""
     fields = {"id": change.document["attempt"], "ns": change.ns, "barrier": change.kind.barrier}
-    try:
-        await command_on(change.context, shard, {"_shardsvrHoldWrites": 1, **fields})
-    except MongoError as error:
-        if error.code != Code.COMMAND_NOT_FOUND:
-            raise
-        return False
-    return True
+    await command_on(change.context, shard, {"_shardsvrHoldWrites": 1, **fields})
 
 
 async def prepare_drop(change: Coordinator[ClusterContext], collections: list[Document]) -> None:

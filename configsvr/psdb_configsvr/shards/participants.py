@@ -67,8 +67,11 @@ async def run_on_all(change: Coordinator[ClusterContext], command: Document) -> 
             raise reply
 
 
-async def check_upgraded(change: Coordinator[ClusterContext]) -> None:
-    """Raise CommandNotFound (59) if a shard's release is too old to swap collections on commit."""
+async def check_ready(change: Coordinator[ClusterContext]) -> None:
+    """Run an empty write on all shards of the latest attempt, before any of them is blocked.
+
+    Otherwise the healthy shards would hold their critical sections while another is down.
+    """
     await run_on_all(change, {"_shardsvrTakeSessions": 1, "sessions": []})
 
 

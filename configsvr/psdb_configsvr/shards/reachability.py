@@ -25,7 +25,8 @@ this cluster runs in one process, so a shard in another cannot reach its servers
 it grow into a cluster of processes, with its other flags as before:
   psdb up --grow --shards 2 --dbpath {dbpath}
 That starts a second shard, and addShard then accepts further ones. Start those with the cluster's
---keyFile, which is by default cluster.key in that directory."""
+--keyFile, which is by default cluster.key in that directory, and with --noauth if the cluster
+requires no login."""
 
 
 async def check_reachable(cluster: ClusterContext, host: str, config_host: str) -> None:
@@ -50,12 +51,7 @@ async def _check_pair(cluster: ClusterContext, host: str, shard: Document) -> No
 
 async def _check_link(cluster: ClusterContext, source: str, target: str, name: str) -> None:
     command = {"_shardsvrCheckReachable": 1, "host": target, "shard": name}
-    try:
-        reply = await cluster.peers.hand_over(source, command)
-    except MongoError as error:
-        if error.code == Code.COMMAND_NOT_FOUND:  # release 0.7.0 or earlier
-            return
-        raise
+    reply = await cluster.peers.hand_over(source, command)
     if "failure" in reply:
         raise MongoError(
             Code.OPERATION_FAILED,

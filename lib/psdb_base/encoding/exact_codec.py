@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
@@ -59,6 +60,9 @@ _CODE_WITH_SCOPE: Final = 0x0F
 _NESTED: Final = frozenset((_OBJECT, _ARRAY, _CODE_WITH_SCOPE))
 _NOT_NESTED: Final = bytes(sorted(set(range(256)) - _NESTED))
 
+_UNKNOWN_ID: Final = "unknown _id"
+_ID_SHOWN_MAX: Final = 200
+
 _OPTION_FLAGS: Final = {
     "i": re.IGNORECASE, "l": re.LOCALE, "m": re.MULTILINE,
     "s": re.DOTALL, "u": re.UNICODE, "x": re.VERBOSE,
@@ -68,7 +72,7 @@ _KNOWN_OPTIONS: Final = re.compile("i?l?m?s?u?x?")
 
 def _invalid_bson(problem: str, name: str | None = None) -> MongoError:
     where = "" if name is None else f" in element with field name '{name}'"
-    return MongoError(ErrorCode.INVALID_BSON, f"{problem}{where} in object with unknown _id")
+    return MongoError(ErrorCode.INVALID_BSON, f"{problem}{where} in object with {_UNKNOWN_ID}")
 
 
 def _too_deep(limit: int) -> MongoError:
@@ -207,9 +211,10 @@ _VARIABLE: Final[dict[int, Callable[[bytes, int, int, str], tuple[Any, int]]]] =
 
 
 class _DecodeFrame(NamedTuple):
-    """A document being decoded: the function that adds a value, and the terminator's offset."""
+    """A document being decoded: the function that adds a value, and its elements' offsets."""
 
     add: Callable[[str, Any], None]
+    start: int
     end: int
 
 
@@ -238,16 +243,50 @@ def decode(raw: bytes, depth_max: int) -> Document:
     if _open_document(raw, 0, len(raw), None) != len(raw):
         raise _invalid_bson("invalid BSON object size")
     root: Document = {}
-    stack = [_DecodeFrame(field_appender(root), len(raw) - 1)]
-    position = 4
+    stack = [_DecodeFrame(field_appender(root), 4, len(raw) - 1)]
+    try:
+        _decode_elements(raw, stack, depth_max)
+    except MongoError as error:
+        # A command or a reply encloses the user's document, which is the outermost with an `_id`.
+        key = next(filter(None, (_id_text(raw, frame) for frame in stack)), None)
+        if key is None or not error.message.endswith(_UNKNOWN_ID):
+            raise
+        message = f"{error.message.removesuffix(_UNKNOWN_ID)}_id: {key:.{_ID_SHOWN_MAX}}"
+        raise MongoError(error.code, message) from None
+    return root
+
+
+def _id_text(raw: bytes, frame: _DecodeFrame) -> str | None:
+    """Describe the `_id` of a malformed document, wherever in it that field is."""
+    _, position, end = frame
+    with suppress(MongoError):
+        while position < end and (start := raw.find(b"\0", position + 1, end) + 1):
+            pace(1)
+            stop = skip_value(raw, kind := raw[position], start, end)
+            if raw[position + 1 : start] == b"_id\0":
+                if kind == _STRING:  # it may be the string that is not UTF-8
+                    return f'"{raw[start + 4 : stop - 1].decode(errors="backslashreplace")}"'
+                element = bytes([kind, 0]) + raw[start:stop]
+                holder = _int32.pack(len(element) + 5) + element + b"\0"
+                found: Document = {}
+                frames = [_DecodeFrame(field_appender(found), 4, len(holder) - 1)]
+                _decode_elements(holder, frames, NESTING_STORED_MAX)
+                return repr(found[""])
+            position = stop
+    return None
+
+
+def _decode_elements(raw: bytes, stack: list[_DecodeFrame], depth_max: int) -> None:
+    """Fill the document on the stack. An error leaves the enclosing documents there."""
+    position = stack[0].start
     while True:
         pace(1)
-        add, end = stack[-1]
+        add, _, end = stack[-1]
         if position >= end:
             # No value extends past `end`, so this is the terminator that was checked on opening.
             stack.pop()
             if not stack:
-                return root
+                return
             position = end + 1
             continue
         kind = raw[position]
@@ -280,17 +319,17 @@ def _enter(
             raise _invalid_bson("incorrect BSON length of code with scope", name)
         scope: Document = {}
         add(name, Code(text, scope))
-        return _DecodeFrame(field_appender(scope), start + size - 1), start + 4
+        return _DecodeFrame(field_appender(scope), start + 4, start + size - 1), start + 4
     if kind == _OBJECT:
         size = _open_document(raw, start, end, name)
         fields: Document = {}
         add(name, fields)
-        return _DecodeFrame(field_appender(fields), start + size - 1), start + 4
+        return _DecodeFrame(field_appender(fields), start + 4, start + size - 1), start + 4
     if kind == _ARRAY:
         size = _open_document(raw, start, end, name)
         values: list[Any] = []
         add(name, values)
-        return _DecodeFrame(_array_adder(values), start + size - 1), start + 4
+        return _DecodeFrame(_array_adder(values), start + 4, start + size - 1), start + 4
     raise _invalid_bson(f"Unrecognized BSON type {kind}", name)
 
 

@@ -50,7 +50,6 @@ from psdb_base.encoding import bson_codec, decimal_bits
 from psdb_base.encoding.exact_codec import NAMED_DOUBLES, make_regex, regex_options
 from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
-from psdb_base.possessive import any_number_of
 from psdb_base.scheduling.pausing import CHUNK, paced
 
 EXACT: Final = "$psdbExact"
@@ -254,17 +253,6 @@ def _exact_line(raw: bytes, doc: Document) -> bytes:
         return orjson.dumps(exact)  # nested code scopes exceed orjson's depth limit
 
 
-def older_line(line: bytes) -> bytes:
-    """Return a line for the readers of entry formats up to 4.
-
-    They need the exact form for every name that begins with `$`, and for NaN and infinity.
-    """
-    if line.startswith(EXACT_PREFIX) or not _NEWER_NAME.search(line):
-        return line
-    doc = from_json(orjson.loads(line))
-    return _exact_line(bson_codec.encode(doc), doc)
-
-
 def joined_lines(docs: list[Document]) -> bytes:
     """Serialize plain documents or their parsed JSON, with `LINE_SEPARATOR`. NaN becomes null."""
     if len(docs) == 1:
@@ -428,13 +416,6 @@ _READERS: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
 """Readers for Extended JSON type wrappers, by the name of the object's first field."""
 
 TYPE_TAGS: Final = frozenset(_READERS)
-_NEWER_NAME: Final = re.compile(
-    rb'"\$(?<=[{,]"\$)(?!(?:%b)")%b":'
-    % (
-        "|".join(sorted(tag[1:] for tag in TYPE_TAGS - {"$numberDouble"})).encode(),
-        any_number_of(rb'[^"\\]|\\.'),
-    )
-)
 _TWO_FIELDS: Final = frozenset(("$binary", "$code", "$scope"))
 _MALFORMED: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError, InvalidId)
 _PLAIN: Final = frozenset((bool, float, str, type(None)))

@@ -31,6 +31,8 @@ _END: Final = "04"
 _NULL: Final = "14"
 _OBJECT: Final = "46"
 _FORMER_VERSION: Final = "2B02"
+_PAST_FRAGMENTS: Final = 1 << 24
+"""A fragment number that no event reaches."""
 _TIME_DIGITS: Final = 18
 _HIGH_WATER_MARK_SUFFIX: Final = f"{_VERSION}{_MARK}{_MARK}6E{_NULL}{_END}"
 _FORMER_MARK_SUFFIX: Final = f"{_FORMER_VERSION}{_MARK}{_MARK}6E{_END}"
@@ -44,6 +46,11 @@ class ResumeToken(NamedTuple):
     is_event: bool
     is_invalidate: bool
     fragment: int | None
+
+    @property
+    def is_fragment(self) -> bool:
+        """Whether it names a fragment, as opposed to a whole event or a `skipped_token`."""
+        return self.fragment not in (None, _PAST_FRAGMENTS)
 
 
 def high_water_mark(time: int) -> str:
@@ -90,9 +97,9 @@ def skipped_token(data: str) -> str:
     """Return the position after an event that a stream filtered out.
 
     The event's own token would not do, because a stream must contain the event that it resumes
-    after. No such rule applies to a fragment.
+    after.
     """
-    return fragment_token(data, 0)
+    return fragment_token(data, _PAST_FRAGMENTS)
 
 
 def _number(value: int) -> str:

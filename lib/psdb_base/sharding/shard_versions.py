@@ -134,7 +134,6 @@ class RoutingMetadata:
         if self.database is not None:
             document["databaseVersion"] = self.database
         if self.ranges is not None:
-            # An earlier release refuses the new name, instead of hiding the ranges that have left.
             document["$pastRanges" if self.is_past else "$shardRanges"] = self.ranges
         if self.sources is not None:
             document["$namespaceVersions"] = self.sources

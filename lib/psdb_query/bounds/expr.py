@@ -15,7 +15,15 @@ from msgspec import Struct
 from psdb_base.documents import order
 from psdb_base.documents.values import SCALAR_TYPES
 from psdb_base.scheduling.pausing import paced
-from psdb_query.bounds.intervals import ALL, UNBOUNDED, FieldBounds, Interval, Scope, point, union
+from psdb_query.bounds.intervals import (
+    ALL,
+    UNBOUNDED,
+    BoundsScope,
+    FieldBounds,
+    Interval,
+    point,
+    union,
+)
 from psdb_query.context import Env
 from psdb_query.filters.conditions import Comparison, Condition, Junction
 
@@ -75,7 +83,7 @@ _NO_BOUNDS: Final = frozenset((order.RANK_ARRAY, order.RANK_UNDEFINED))
 """An index has no key for a whole array, and undefined compares equal to a missing field."""
 
 
-def comparison_bounds(node: ExprComparison, scope: Scope) -> FieldBounds:
+def comparison_bounds(node: ExprComparison, scope: BoundsScope) -> FieldBounds:
     """Return the bounds of a comparison. Only those of equalities with scalars are exact."""
     ranks = {order.type_rank(value) for _, value in paced(node.terms)}
     if scope.multikey or ranks & _NO_BOUNDS:
@@ -84,7 +92,7 @@ def comparison_bounds(node: ExprComparison, scope: Scope) -> FieldBounds:
     return FieldBounds(union(parts), exact=node.types <= SCALAR_TYPES and not node.has_range)
 
 
-def _intervals(op: str, value: Any, scope: Scope) -> tuple[Interval, ...]:
+def _intervals(op: str, value: Any, scope: BoundsScope) -> tuple[Interval, ...]:
     if op == "$eq":
         return (point(value, scope.collation),)
     key, whole = order.key(value, scope.collation), ALL[0]

@@ -18,8 +18,8 @@ from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.bounds.expr import ExprComparison, comparison_bounds, comparisons
 from psdb_query.bounds.intervals import (
     UNBOUNDED,
+    BoundsScope,
     FieldBounds,
-    Scope,
     all_of,
     field_bounds,
     looseness,
@@ -327,7 +327,7 @@ def _choices(
     found: list[_Predicate], field: IndexField, collation: Collation | None
 ) -> list[_Choice]:
     """Return the bounds of each set of predicates that may be intersected on a field."""
-    scope = Scope(collation, multikey=field.mask != 0)
+    scope = BoundsScope(collation, multikey=field.mask != 0)
     if field.places is not None:
         # A shape is indexed under many cells, so the bounds of two conditions cannot be
         # intersected.
@@ -348,7 +348,7 @@ def _choices(
     return [_choice(group, field, scope) for group in groups.values()]
 
 
-def _choice(found: list[_Predicate], field: IndexField, scope: Scope) -> _Choice:
+def _choice(found: list[_Predicate], field: IndexField, scope: BoundsScope) -> _Choice:
     parts = [_bounds_of(predicate, scope) for predicate in paced(found, 4)]
     if field.mask and _has_array_index(field.path):
         # The index reads a numeric component as an array index. A filter also reads it as a field
@@ -390,7 +390,7 @@ def _has_array_index(path: str) -> bool:
     return any(array_index(part) is not None for part in path.split("."))
 
 
-def _bounds_of(predicate: _Predicate, scope: Scope) -> FieldBounds:
+def _bounds_of(predicate: _Predicate, scope: BoundsScope) -> FieldBounds:
     node = predicate.node
     if isinstance(node, ExprComparison):
         return comparison_bounds(node, scope)

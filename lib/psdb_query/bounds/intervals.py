@@ -236,7 +236,7 @@ def of_rank(rank: int) -> Interval:
 # Bounds of predicates
 
 
-class Scope(Struct, frozen=True):
+class BoundsScope(Struct, frozen=True):
     """The properties of the index field for which bounds are computed.
 
     Attributes:
@@ -248,7 +248,7 @@ class Scope(Struct, frozen=True):
     multikey: bool = False
 
 
-def field_bounds(node: tree.Node, scope: Scope) -> FieldBounds:
+def field_bounds(node: tree.Node, scope: BoundsScope) -> FieldBounds:
     """Return the bounds of a predicate, or `UNBOUNDED` if it provides none.
 
     `node` is a predicate on the field's path or a logical combination of such predicates.
@@ -261,7 +261,7 @@ def _bounds(intervals: Intervals, *, exact: bool) -> FieldBounds:
     return FieldBounds(intervals, exact, present=not contains(intervals, NULL_KEY))
 
 
-def _compare(node: tree.Compare, scope: Scope) -> FieldBounds:
+def _compare(node: tree.Compare, scope: BoundsScope) -> FieldBounds:
     value, op = node.value, node.op
     if op == "$eq":
         return _points((value,), scope)
@@ -302,7 +302,7 @@ def _is_nan(value: Any) -> bool:
     return type(value) is Decimal128 and bool(value.to_decimal().is_nan())
 
 
-def _points(values: Sequence[Any], scope: Scope) -> FieldBounds:
+def _points(values: Sequence[Any], scope: BoundsScope) -> FieldBounds:
     """Return the bounds of equality with any of the values."""
     if len(values) == 1 and type(values[0]) in SCALAR_TYPES:
         return FieldBounds((point(values[0], scope.collation),), exact=True, present=True)
@@ -330,7 +330,7 @@ def _indexed_as(value: Any) -> tuple[Any, ...]:
     return (value[0] if value else UNDEFINED, value) if type(value) is list else (value,)
 
 
-def _in(node: tree.In, scope: Scope) -> FieldBounds:
+def _in(node: tree.In, scope: BoundsScope) -> FieldBounds:
     found = _points(node.values, scope)
     if not node.regexes:
         return found
@@ -348,7 +348,7 @@ def _any_of(parts: list[FieldBounds]) -> FieldBounds:
     )
 
 
-def _regex(node: tree.Regex, scope: Scope) -> FieldBounds:
+def _regex(node: tree.Regex, scope: BoundsScope) -> FieldBounds:
     itself = point(RawRegex(node.pattern, "".join(sorted(node.options))))
     compiled = regex.engine.compile_regex(node.pattern, node.options)
     text = compiled.prefix
@@ -374,11 +374,11 @@ _CODE_POINT_MAX: Final = 0x10FFFF
 _SURROGATES: Final = range(0xD800, 0xE000)
 
 
-def _exists(_node: tree.Exists, _scope: Scope) -> FieldBounds:
+def _exists(_node: tree.Exists, _scope: BoundsScope) -> FieldBounds:
     return FieldBounds(ALL, present=True)
 
 
-def _type(node: tree.Type, _scope: Scope) -> FieldBounds:
+def _type(node: tree.Type, _scope: BoundsScope) -> FieldBounds:
     codes = (*node.codes, 1) if node.number else node.codes
     ranks = [_RANK_OF_TYPE.get(code) for code in codes]
     parts = [of_rank(rank) for rank in ranks if rank is not None]
@@ -392,16 +392,16 @@ _EXACT_TYPES: Final = frozenset((-1, 3, 5, 7, 8, 9, 11, 12, 13, 15, 17, 127))
 """The type codes whose sort rank contains only keys of that type, so their bounds are exact."""
 
 
-def _number(_node: Any, _scope: Scope) -> FieldBounds:
+def _number(_node: Any, _scope: BoundsScope) -> FieldBounds:
     return _bounds((of_rank(order.RANK_NUMBER),), exact=False)
 
 
-def _bits(_node: Any, _scope: Scope) -> FieldBounds:
+def _bits(_node: Any, _scope: BoundsScope) -> FieldBounds:
     parts = (of_rank(order.RANK_NUMBER), of_rank(order.RANK_BINARY))
     return _bounds(union(parts), exact=False)
 
 
-def _elem_match_value(node: tree.ElemMatchValue, scope: Scope) -> FieldBounds:
+def _elem_match_value(node: tree.ElemMatchValue, scope: BoundsScope) -> FieldBounds:
     """Intersect the children's bounds. One element satisfies all, even in a multikey index."""
     intervals = ALL
     for child in node.children:
@@ -420,7 +420,7 @@ def _looks_into_arrays(node: tree.Node) -> bool:
     return isinstance(node, (tree.ElemMatchObject, tree.ElemMatchValue, tree.Size))
 
 
-def _not(node: tree.Not, scope: Scope) -> FieldBounds:
+def _not(node: tree.Not, scope: BoundsScope) -> FieldBounds:
     if isinstance(node.child, tree.Exists):
         return FieldBounds((point(None),))
     inner = field_bounds(node.child, scope)
@@ -430,7 +430,7 @@ def _not(node: tree.Not, scope: Scope) -> FieldBounds:
     return _bounds(complement(inner.intervals), exact=not scope.multikey)
 
 
-def _and(node: tree.And, scope: Scope) -> FieldBounds:
+def _and(node: tree.And, scope: BoundsScope) -> FieldBounds:
     parts = [field_bounds(child, scope) for child in paced(node.children, 4)]
     if scope.multikey and len(parts) > 1:
         # Different elements may satisfy different conditions, so only one provides the bounds.
@@ -455,15 +455,15 @@ def all_of(parts: Iterable[FieldBounds]) -> FieldBounds:
     return FieldBounds(intervals, exact, present)
 
 
-def _or(node: tree.Or, scope: Scope) -> FieldBounds:
+def _or(node: tree.Or, scope: BoundsScope) -> FieldBounds:
     return _any_of([field_bounds(child, scope) for child in paced(node.children, 4)])
 
 
-def _nor(node: tree.Nor, scope: Scope) -> FieldBounds:
+def _nor(node: tree.Nor, scope: BoundsScope) -> FieldBounds:
     return _and(tree.And(tuple(tree.Not(child) for child in paced(node.children, 4))), scope)
 
 
-def _always(node: tree.Always, _scope: Scope) -> FieldBounds:
+def _always(node: tree.Always, _scope: BoundsScope) -> FieldBounds:
     return FieldBounds(ALL, exact=True) if node.value else FieldBounds(NOTHING, exact=True)
 
 
@@ -489,7 +489,7 @@ _ENDS: Final = frozenset(
     order.key(value) for low, high, _ in _EXTENTS.values() for value in (low, high)
 )
 
-_BOUNDS: Final[dict[type, Callable[[Any, Scope], FieldBounds]]] = {
+_BOUNDS: Final[dict[type, Callable[[Any, BoundsScope], FieldBounds]]] = {
     tree.Always: _always,
     tree.And: _and,
     tree.Bits: _bits,
@@ -509,10 +509,10 @@ __all__ = [
     "ALL",
     "NOTHING",
     "UNBOUNDED",
+    "BoundsScope",
     "FieldBounds",
     "Interval",
     "Intervals",
-    "Scope",
     "all_of",
     "complement",
     "contains",

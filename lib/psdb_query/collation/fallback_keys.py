@@ -4,7 +4,8 @@ The order approximates the CLDR root collation using `unicodedata`: whitespace, 
 symbols, currency signs, digits, and then letters by script. Letters compare by base letter first,
 by accents at the second level and by case at the third. Locales that move letters (Swedish å after
 z, Spanish ñ after n) are tailored in `psdb_query.collation.tables`. Orders that need more data (Han
-by stroke or pinyin, Thai reordering) fall back to code point order.
+by stroke or pinyin, Thai reordering) fall back to code point order. A client cannot choose such a
+locale, but an existing collection or index may have it.
 """
 
 from __future__ import annotations
@@ -21,13 +22,20 @@ from psdb_query.collation.tables import (
     CONTRACTIONS,
     EXPANSIONS,
     MARK_ORDER,
+    ORDERED_WITHOUT_ICU,
     TAILORINGS,
 )
 
 if TYPE_CHECKING:
     from psdb_query.collation.spec import Collation
 
-VERSION: Final = "no ICU"
+VERSION: Final = "no ICU, 2"
+"""It changes with the keys, so that stored indexes are rebuilt."""
+
+
+def supports(locale: str) -> bool:
+    """See `Collation.is_supported`."""
+    return locale in ORDERED_WITHOUT_ICU
 
 
 def sort_keys(collation: Collation) -> Callable[[str], bytes]:
@@ -145,13 +153,14 @@ class _Encoder:
                 continue
             upper = part.isupper()
             levels.add(weight, upper=upper, variant=variant, upper_first=self.upper_first)
-        if mark:
-            self._accent(levels, mark)
+            if mark:  # ICU puts it between the letters of a ligature
+                self._accent(levels, mark)
+                mark = 0
 
     def _accent(self, levels: _Levels, mark: int) -> None:
         if levels.secondary:
             rank = MARK_ORDER.get(mark, (mark & 0xFFFF) + 0x100)
-            levels.secondary[-1] += b"\x03" + min(rank, 0xFFFF).to_bytes(2, "big")
+            levels.secondary.append(b"\x03" + min(rank, 0xFFFF).to_bytes(2, "big"))
 
     def _is_variable(self, weight: bytes) -> bool:
         if self.collation.alternate != "shifted":

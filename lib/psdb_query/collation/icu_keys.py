@@ -28,6 +28,11 @@ _CASE_FIRST: Final = {"lower": _VALUE.LOWER_FIRST, "off": _VALUE.OFF, "upper": _
 _ALTERNATE: Final = {"non-ignorable": _VALUE.NON_IGNORABLE, "shifted": _VALUE.SHIFTED}
 
 
+def supports(_locale: str) -> bool:
+    """See `Collation.is_supported`."""
+    return True
+
+
 def sort_keys(collation: Collation) -> Callable[[str], bytes]:
     """Return the sort key function of a collation."""
     make = _collator(collation).getSortKey

@@ -86,6 +86,11 @@ class Collation(Struct, frozen=True, dict=True):
             )
         return collation  # a specification with a version was validated before it was stored
 
+    @property
+    def is_supported(self) -> bool:
+        """Whether the installed library orders the alphabet of the locale as MongoDB does."""
+        return bool(_library().supports(self.locale))
+
     def document(self) -> Document:
         """Return the full specification, as `listIndexes` and `listCollections` show it."""
         names = {python: name for name, python in _PYTHON_NAMES.items()}

@@ -76,6 +76,12 @@ DEFAULTS: Final[dict[str, dict[str, Any]]] = {
 }
 """Locale-specific defaults, by attribute name of `psdb_query.collation.spec.Collation`."""
 
+_ORDERED: Final = (
+    "af de de_AT en en_US eo es et fi fr ga gl id id_ID is it lb ms nl pl pt ro sl sv sw wae zu"
+)
+ORDERED_WITHOUT_ICU: Final = frozenset(_ORDERED.split())
+"""The locales whose alphabets `fallback_keys` orders as ICU does, at each strength."""
+
 SEARCH_VARIANTS: Final = ("search", "searchjl")
 """Variants that enable normalization and ignore their locale's other defaults."""
 

@@ -35,7 +35,7 @@ from psdb_query.columnar.column import (
     used_strings,
 )
 from psdb_query.columnar.decimals import Scaled
-from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable, truth
+from psdb_query.columnar.expressions.core import ColumnScope, evaluate, is_vectorizable, truth
 from psdb_query.columnar.fallback import attempt, count_kernel
 from psdb_query.columnar.nested import distinct_values
 from psdb_query.columnar.ordering import EXACT_BITS
@@ -112,7 +112,9 @@ def _compile(node: Any, ctx: CompileContext) -> Match:
         case tree.Not():
             return _negated(_compile(node.child, ctx))
         case tree.ExprNode():
-            return lambda documents, env: truth(evaluate(node.expression, Scope(documents, env)))
+            return lambda documents, env: truth(
+                evaluate(node.expression, ColumnScope(documents, env))
+            )
     return _on_path(node, ctx)
 
 

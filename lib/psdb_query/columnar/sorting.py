@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import ARRAY, IN_HEAP, Column
-from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
+from psdb_query.columnar.expressions.core import ColumnScope, evaluate, is_vectorizable
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.ordering import collated, compare, sort_keys, sorted_rows
 from psdb_query.columnar.segments import Ints
@@ -95,7 +95,7 @@ def key_values(part: SortPart, documents: Column, env: Env) -> Column:
     """Return the values of one sort key, which must be scalars."""
     values = documents
     if part.expression is not None:
-        values = evaluate(part.expression, Scope(documents, env))
+        values = evaluate(part.expression, ColumnScope(documents, env))
     for name in part.parts:
         require(ARRAY not in values.kinds)
         values = values.field(name)

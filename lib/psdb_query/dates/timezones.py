@@ -4,15 +4,23 @@
 offsets. It supports the years 1 to 9999. A later instant is shifted back by a multiple of 400
 years, which preserves both the calendar and the weekday. An earlier instant uses the zone's
 earliest offset.
+
+IANA merges zones that have agreed since 1970, so `tzdata` gives Oslo the earlier offsets of Berlin.
+MongoDB keeps each zone's own history, which IANA publishes in its `backzone` file. No maintained
+package has that, so `backzone.zip` holds the zones that differ; `docs/tools/backzone.py` writes it.
+It is used only before 1970, so that current rules follow the updates of `tzdata`.
 """
 
 from __future__ import annotations
 
+import io
 import re
+import zipfile
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta, tzinfo
 from functools import cache, lru_cache
 from importlib.resources import files
+from pathlib import Path
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
@@ -20,7 +28,9 @@ from psdb_base.errors import MongoError
 from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, parsed_operand
+from psdb_world.installation import read_data
 
+_BACKZONE: Final = Path(__file__).with_name("backzone.zip")
 _OFFSET: Final = re.compile(r"([+-])([0-9]{2})(?::?([0-9]{2}))?\Z")
 _CYCLE_SECONDS: Final = 146_097 * 86_400
 _FIRST_SECOND: Final = -62_135_596_800 + 86_400 * 366
@@ -44,29 +54,45 @@ class Zone:
         """Return the zone's UTC offset in milliseconds at the instant `ms`."""
         if self._info is None:
             return self._fixed_ms
-        seconds = _within_zoneinfo(ms // 1000)
-        instant = (_EPOCH + timedelta(seconds=seconds)).replace(tzinfo=self._info)
-        local = self._info.fromutc(instant)
-        return _milliseconds(local.utcoffset())
+        return _milliseconds(self._wall_time_at(ms).utcoffset())
 
     def local(self, ms: int) -> int:
         """Convert an instant to the zone's local time, in milliseconds."""
         return ms + self.offset_ms(ms)
 
-    def instant(self, local_ms: int, offset_ms: int | None = None) -> int:
-        """Convert a local time to an instant.
+    def instant(self, local_ms: int, start_ms: int = 0) -> int:
+        """Convert a local time to an instant, as MongoDB does.
 
-        An ambiguous local time uses `offset_ms` if that is one of its offsets, and otherwise its
-        second occurrence. A local time in a gap moves forward by the length of the gap: 02:30
-        becomes 03:30 when clocks jump from 02:00 to 03:00.
+        A local time in a gap moves forward by the length of the gap: 02:30 becomes 03:30 when
+        clocks jump from 02:00 to 03:00.
+
+        A local time that occurs twice depends on whether daylight saving time is in effect at
+        `start_ms`, from which it was computed. MongoDB starts a date that is built from parts at
+        the epoch, which is in the summer time of Santiago and Hobart.
         """
         if self._info is None:
             return local_ms - self._fixed_ms
-        seconds = _within_zoneinfo(local_ms // 1000)
-        wall_time = (_EPOCH + timedelta(seconds=seconds)).replace(tzinfo=self._info)
-        first = _milliseconds(wall_time.utcoffset())
-        second = _milliseconds(wall_time.replace(fold=1).utcoffset())
-        return local_ms - (first if first == offset_ms else min(first, second))
+        earlier = self._in_zone(local_ms)
+        later = earlier.replace(fold=1)
+        first, second = _milliseconds(earlier.utcoffset()), _milliseconds(later.utcoffset())
+        if first <= second:
+            return local_ms - first
+        starts_in_summer = bool(self._wall_time_at(start_ms).dst())
+        if second >= 0:
+            is_first = starts_in_summer and not later.dst()
+        else:
+            is_first = starts_in_summer or not earlier.dst()
+        return local_ms - (first if is_first else second)
+
+    def _wall_time_at(self, ms: int) -> datetime:
+        instant = self._in_zone(ms)
+        assert instant.tzinfo is not None
+        return instant.tzinfo.fromutc(instant)
+
+    def _in_zone(self, ms: int) -> datetime:
+        """Return a clock's reading with the rules of its time attached."""
+        rules = self._info if ms >= 0 else _unmerged(self.name)
+        return (_EPOCH + timedelta(seconds=_within_zoneinfo(ms // 1000))).replace(tzinfo=rules)
 
 
 UTC: Final = Zone("UTC", 0, None)
@@ -113,6 +139,16 @@ def _load(name: str) -> tzinfo:
         entry = entry.joinpath(part)
     with entry.open("rb") as source:
         return ZoneInfo.from_file(source, key=name)
+
+
+@cache
+def _unmerged(name: str) -> tzinfo:
+    """Return the rules of a zone with its own history before 1970."""
+    with zipfile.ZipFile(io.BytesIO(read_data(_BACKZONE))) as archive:
+        if name not in archive.namelist():
+            return _load(name)
+        with archive.open(name) as source:
+            return ZoneInfo.from_file(source, key=name)
 
 
 def zone_operand(value: Any) -> Zone:

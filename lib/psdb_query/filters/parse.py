@@ -30,7 +30,7 @@ PATH_PARTS_MAX: Final = 180
 """The maximum number of path components, which equals the nesting limit of stored documents."""
 
 
-class Scope(Struct, frozen=True):
+class FilterScope(Struct, frozen=True):
     """The parser's position in the filter, which determines the allowed operators.
 
     Attributes:
@@ -46,7 +46,7 @@ class Scope(Struct, frozen=True):
     near: bool = True
     literal: bool = False
 
-    def deeper(self, *, whole: bool | None = None, near: bool | None = None) -> Scope:
+    def deeper(self, *, whole: bool | None = None, near: bool | None = None) -> FilterScope:
         """Return the scope inside one more operator. Raises BadValue (2) beyond `DEPTH_MAX`."""
         if self.depth >= DEPTH_MAX:
             raise bad_value(f"exceeded maximum query tree depth: {DEPTH_MAX}")
@@ -58,9 +58,9 @@ class Scope(Struct, frozen=True):
         )
 
 
-PathlessParser: TypeAlias = Callable[[str, Any, Scope], "tree.Node | None"]
+PathlessParser: TypeAlias = Callable[[str, Any, FilterScope], "tree.Node | None"]
 """`(name, operand, scope) -> node`, or None for an operator that does not affect matching."""
-FieldParser: TypeAlias = Callable[[str, Document, Any, Scope], "tree.Node | None"]
+FieldParser: TypeAlias = Callable[[str, Document, Any, FilterScope], "tree.Node | None"]
 """`(path, enclosing operator document, operand, scope) -> node`."""
 
 
@@ -69,7 +69,7 @@ def parse_filter(spec: Any, ctx: CompileContext, *, literal: bool = False) -> tr
 
     With `literal`, nested `$and`s and an `$or` with one child are not simplified.
     """
-    node = parse_document(spec, Scope(ctx, literal=literal))
+    node = parse_document(spec, FilterScope(ctx, literal=literal))
     if not literal and Former.NULL_MATCHES_UNDEFINED.applies(ctx.version):
         return _matching_undefined(node)
     return node
@@ -91,7 +91,7 @@ def _matching_undefined(node: tree.Node) -> tree.Node:
     return node
 
 
-def parse_document(spec: Document, scope: Scope) -> tree.Node:
+def parse_document(spec: Document, scope: FilterScope) -> tree.Node:
     """Parse a document of conditions that must all hold."""
     nodes: list[tree.Node] = []
     for key, value in paced(spec.items(), 5):
@@ -141,7 +141,7 @@ def is_operators(value: Any, *, partial_dbref: bool = False) -> bool:
     return not ("$ref" in value and "$id" in value)
 
 
-def parse_operators(path: str, spec: Document, scope: Scope) -> list[tree.Node]:
+def parse_operators(path: str, spec: Document, scope: FilterScope) -> list[tree.Node]:
     """Parse the operators of one field, all of which must hold."""
     first = next(iter(spec), "")
     if first in _NEAR_NAMES and spec[first].__class__ in (dict, list):
@@ -162,7 +162,7 @@ def parse_operators(path: str, spec: Document, scope: Scope) -> list[tree.Node]:
 # Pathless operators
 
 
-def _parse_list(name: str, value: Any, scope: Scope) -> tuple[tree.Node, ...]:
+def _parse_list(name: str, value: Any, scope: FilterScope) -> tuple[tree.Node, ...]:
     if value.__class__ is not list:
         raise bad_value(f"{name} must be an array")
     if not value:
@@ -177,7 +177,7 @@ def _parse_list(name: str, value: Any, scope: Scope) -> tuple[tree.Node, ...]:
     return tuple(nodes)
 
 
-def _parse_and(name: str, value: Any, scope: Scope) -> tree.Node:
+def _parse_and(name: str, value: Any, scope: FilterScope) -> tree.Node:
     parsed = _parse_list(name, value, scope)
     if scope.literal:
         return tree.And(parsed)
@@ -188,53 +188,53 @@ def _parse_and(name: str, value: Any, scope: Scope) -> tree.Node:
     return all_of(nodes)
 
 
-def _parse_or(name: str, value: Any, scope: Scope) -> tree.Node:
+def _parse_or(name: str, value: Any, scope: FilterScope) -> tree.Node:
     nodes = _parse_list(name, value, scope)
     return nodes[0] if len(nodes) == 1 and not scope.literal else tree.Or(nodes)
 
 
-def _parse_nor(name: str, value: Any, scope: Scope) -> tree.Node:
+def _parse_nor(name: str, value: Any, scope: FilterScope) -> tree.Node:
     return tree.Nor(_parse_list(name, value, scope))
 
 
-def _parse_always(name: str, value: Any, _scope: Scope) -> tree.Node:
+def _parse_always(name: str, value: Any, _scope: FilterScope) -> tree.Node:
     operands.parse_one(name, value)
     return tree.Always(name == "$alwaysTrue")
 
 
-def _parse_comment(_name: str, _value: Any, _scope: Scope) -> None:
+def _parse_comment(_name: str, _value: Any, _scope: FilterScope) -> None:
     return None
 
 
-def _parse_dbref_field(name: str, value: Any, _scope: Scope) -> tree.Node:
+def _parse_dbref_field(name: str, value: Any, _scope: FilterScope) -> tree.Node:
     return operands.parse_comparison(name, "$eq", value)
 
 
-def _parse_expr(_name: str, value: Any, scope: Scope) -> tree.Node:
+def _parse_expr(_name: str, value: Any, scope: FilterScope) -> tree.Node:
     if not scope.whole:
         raise bad_value("$expr can only be applied to the top-level document")
     return tree.ExprNode(value, compile_expression(value, scope.ctx))
 
 
-def _parse_json_schema(_name: str, value: Any, _scope: Scope) -> tree.Node:
+def _parse_json_schema(_name: str, value: Any, _scope: FilterScope) -> tree.Node:
     if value.__class__ is not dict:
         raise MongoError(Code.TYPE_MISMATCH, "$jsonSchema must be an object")
     return tree.JsonSchema(value, jsonschema.schema.parse_schema(value))
 
 
-def _parse_sample_rate(_name: str, value: Any, scope: Scope) -> tree.Node:
+def _parse_sample_rate(_name: str, value: Any, scope: FilterScope) -> tree.Node:
     if not scope.whole:
         raise bad_value("$sampleRate can only be applied to the top-level document")
     return tree.SampleRate(operands.parse_rate(value))
 
 
-def _parse_text(_name: str, value: Any, scope: Scope) -> tree.Node:
+def _parse_text(_name: str, value: Any, scope: FilterScope) -> tree.Node:
     if not scope.whole:
         raise bad_value("$text can only be applied to the top-level document")
     return operands.parse_text(value)
 
 
-def _parse_where(_name: str, value: Any, scope: Scope) -> tree.Node:
+def _parse_where(_name: str, value: Any, scope: FilterScope) -> tree.Node:
     if not scope.whole:
         raise bad_value("$where can only be applied to the top-level document")
     if value.__class__ is JavaScript:
@@ -246,7 +246,7 @@ def _parse_where(_name: str, value: Any, scope: Scope) -> tree.Node:
     return tree.Where(value)
 
 
-def _not_supported(name: str, _value: Any, _scope: Scope) -> tree.Node:
+def _not_supported(name: str, _value: Any, _scope: FilterScope) -> tree.Node:
     raise MongoError(Code.NOT_IMPLEMENTED, f"The query operator '{name}' is not supported")
 
 
@@ -278,19 +278,19 @@ PATHLESS: Final[dict[str, PathlessParser]] = {
 
 
 def _field_compare(op: tree.CompareOp) -> FieldParser:
-    def parse(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.Node:
+    def parse(path: str, _spec: Document, value: Any, _scope: FilterScope) -> tree.Node:
         return operands.parse_comparison(path, op, value)
 
     return parse
 
 
-def _field_ne(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.Node:
+def _field_ne(path: str, _spec: Document, value: Any, _scope: FilterScope) -> tree.Node:
     if is_regex(value):
         raise bad_value("Can't have regex as arg to $ne.")
     return tree.Not(operands.parse_comparison(path, "$eq", value), "$ne")
 
 
-def _parse_in(path: str, name: str, value: Any, scope: Scope) -> tree.In:
+def _parse_in(path: str, name: str, value: Any, scope: FilterScope) -> tree.In:
     if value.__class__ is not list:
         raise bad_value(f"{name} needs an array")
     values: list[Any] = []
@@ -309,15 +309,15 @@ def _parse_in(path: str, name: str, value: Any, scope: Scope) -> tree.In:
     return tree.In(path, tuple(values), tuple(regexes), tuple(value) if scope.literal else ())
 
 
-def _field_in(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+def _field_in(path: str, _spec: Document, value: Any, scope: FilterScope) -> tree.Node:
     return _parse_in(path, "$in", value, scope)
 
 
-def _field_nin(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+def _field_nin(path: str, _spec: Document, value: Any, scope: FilterScope) -> tree.Node:
     return tree.Not(_parse_in(path, "$nin", value, scope), "$nin")
 
 
-def _field_not(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+def _field_not(path: str, _spec: Document, value: Any, scope: FilterScope) -> tree.Node:
     if is_regex(value):
         return tree.Not(operands.parse_regex_value(path, value))
     if value.__class__ is not dict:
@@ -327,46 +327,46 @@ def _field_not(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Nod
     return tree.Not(all_of(parse_operators(path, value, scope.deeper(near=False))))
 
 
-def _field_exists(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+def _field_exists(path: str, _spec: Document, value: Any, scope: FilterScope) -> tree.Node:
     node = tree.Exists(path, value if scope.literal else True)
     return node if operands.is_true(value) else tree.Not(node, "$exists")
 
 
-def _field_type(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+def _field_type(path: str, _spec: Document, value: Any, scope: FilterScope) -> tree.Node:
     codes, number = parse_types(value, path)
     return tree.Type(path, codes, number, value if scope.literal else None)
 
 
-def _field_size(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.Node:
+def _field_size(path: str, _spec: Document, value: Any, _scope: FilterScope) -> tree.Node:
     return operands.parse_size(path, value)
 
 
-def _field_mod(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+def _field_mod(path: str, _spec: Document, value: Any, scope: FilterScope) -> tree.Node:
     node = operands.parse_mod(path, value)
     return tree.Mod(path, node.divisor, node.remainder, value) if scope.literal else node
 
 
-def _field_regex(path: str, spec: Document, _value: Any, _scope: Scope) -> tree.Node:
+def _field_regex(path: str, spec: Document, _value: Any, _scope: FilterScope) -> tree.Node:
     return operands.parse_regex_document(path, spec)
 
 
-def _field_options(_path: str, spec: Document, _value: Any, _scope: Scope) -> None:
+def _field_options(_path: str, spec: Document, _value: Any, _scope: FilterScope) -> None:
     if "$regex" not in spec:
         raise bad_value("$options needs a $regex")
 
 
 def _field_bits(op: tree.BitsOp) -> FieldParser:
-    def parse(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.Node:
+    def parse(path: str, _spec: Document, value: Any, _scope: FilterScope) -> tree.Node:
         return operands.parse_bits(path, op, value)
 
     return parse
 
 
-def _field_elem_match(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+def _field_elem_match(path: str, _spec: Document, value: Any, scope: FilterScope) -> tree.Node:
     return parse_elem_match(path, value, scope)
 
 
-def parse_elem_match(path: str, value: Any, scope: Scope) -> tree.Node:
+def parse_elem_match(path: str, value: Any, scope: FilterScope) -> tree.Node:
     """Parse `$elemMatch`, whose operand is operators on each element or a filter on objects."""
     if value.__class__ is not dict:
         raise bad_value("$elemMatch needs an Object")
@@ -376,7 +376,7 @@ def parse_elem_match(path: str, value: Any, scope: Scope) -> tree.Node:
     return tree.ElemMatchObject(path, parse_document(value, inner), value)
 
 
-def _field_all(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+def _field_all(path: str, _spec: Document, value: Any, scope: FilterScope) -> tree.Node:
     if value.__class__ is not list:
         raise bad_value("$all needs an array")
     nodes: list[tree.Node] = []
@@ -410,21 +410,21 @@ def _first_name(value: Any) -> str | None:
 _NEAR_NAMES: Final = frozenset({"$geoNear", "$near", "$nearSphere"})
 
 
-def _parse_near(path: str, spec: Document, scope: Scope) -> tree.Node:
+def _parse_near(path: str, spec: Document, scope: FilterScope) -> tree.Node:
     if not scope.near:
         raise bad_value("$geoNear, $near, and $nearSphere are not allowed in this context")
     return tree.Near(path, geo.parse.parse_near(spec), spec)
 
 
-def _field_near(_path: str, spec: Document, _value: Any, _scope: Scope) -> tree.Node:
+def _field_near(_path: str, spec: Document, _value: Any, _scope: FilterScope) -> tree.Node:
     raise operands.near_first(spec)
 
 
-def _field_geo_within(path: str, spec: Document, _value: Any, _scope: Scope) -> tree.Node:
+def _field_geo_within(path: str, spec: Document, _value: Any, _scope: FilterScope) -> tree.Node:
     return tree.GeoWithin(path, geo.parse.parse_within(spec), spec)
 
 
-def _field_geo_intersects(path: str, spec: Document, _value: Any, _scope: Scope) -> tree.Node:
+def _field_geo_intersects(path: str, spec: Document, _value: Any, _scope: FilterScope) -> tree.Node:
     return tree.GeoIntersects(path, geo.parse.parse_intersects(spec), spec)
 
 

@@ -116,7 +116,7 @@ def _ring(value: Any, *, normalize: bool = True, may_cross: bool = False) -> Loo
     if not points:
         raise shape_error(f"Loop has no vertices: {text_of(value)}")
     if points[0] != points[-1]:
-        raise shape_error(f"Loop is not closed: {text_of(value)}")
+        raise _not_closed(value)
     if {number(item[0]) for item in paced(value, 3)} == {-180, 180}:
         points = _antimeridian_sliver(value)
     _check_antipodes(points, "Loop is not valid", value)
@@ -180,18 +180,32 @@ def _check_holes(loops: list[Loop], value: Any) -> None:
                 raise shape_error(f"Polygon interior loops cannot be nested: {text_of(value)}")
 
 
-def check_holes(shape: Any) -> None:
-    """Raise BadValue (2) if a hole shares an edge or several vertices with the exterior ring.
+def check_new_shape(shape: Any) -> None:
+    """Raise BadValue (2) for a shape that parses, but that MongoDB refuses.
 
-    This is checked for queries and writes only, because documents that are already stored may
-    contain such polygons.
+    A ring must end with the coordinates that it starts with, and not with another name of that
+    point, such as longitude 180 for -180. A hole must not share an edge or several vertices with
+    the exterior ring. This is checked for queries and writes only, because documents that are
+    already stored may contain such polygons.
     """
     kind = shape.get("type") if shape.__class__ is dict else None
-    if kind == "Polygon" and len(shape["coordinates"]) > 1:
-        _check_holes_disjoint(parse_geometry(shape).polygons[0], shape["coordinates"])
+    if kind == "Polygon":
+        for ring in paced(shape["coordinates"], 5):
+            if flat_point(ring[0], more=True) != flat_point(ring[-1], more=True):
+                raise _not_closed(ring)
+        if len(shape["coordinates"]) > 1:
+            _check_holes_disjoint(parse_geometry(shape).polygons[0], shape["coordinates"])
     elif kind == "MultiPolygon":
         for part in shape["coordinates"]:
-            check_holes({"type": "Polygon", "coordinates": part})
+            check_new_shape({"type": "Polygon", "coordinates": part})
+    elif kind == "GeometryCollection":
+        for part in paced(shape["geometries"]):
+            check_new_shape(part)
+
+
+def _not_closed(ring: Any) -> MongoError:
+    problem = "Loop is not closed, first vertex does not equal last vertex"
+    return shape_error(f"{problem}: {text_of(ring)}")
 
 
 def _check_holes_disjoint(polygon: Polygon, value: Any) -> None:

@@ -54,7 +54,7 @@ def _center_sphere(value: Any) -> Region:
 
 def _geometry(value: Any) -> Region:
     found = geojson.parse_geometry(value)
-    geojson.check_holes(value)
+    geojson.check_new_shape(value)
     return found
 
 

@@ -23,7 +23,7 @@ from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions import table
 from psdb_query.expressions.core import compile_expression, find_operator, split_path
-from psdb_query.filters.parse import Scope, parse_elem_match
+from psdb_query.filters.parse import FilterScope, parse_elem_match
 from psdb_query.filters.restricted import has_operator, reject_near
 from psdb_query.filters.tree import ElemMatchObject, ElemMatchValue
 from psdb_query.projections import tree
@@ -240,7 +240,7 @@ class _Parser(Struct):
             raise MongoError(
                 Code.QUERY_FEATURE_NOT_ALLOWED, "$jsonSchema is not allowed in this context"
             )
-        node = parse_elem_match(name, condition, Scope(self.ctx, whole=False, near=False))
+        node = parse_elem_match(name, condition, FilterScope(self.ctx, whole=False, near=False))
         assert isinstance(node, (ElemMatchObject, ElemMatchValue))
         add_at(parent, parts, tree.ElemMatch(node))
         self.elem_match = True

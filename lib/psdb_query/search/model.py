@@ -52,7 +52,7 @@ class Definition(Protocol):
         ...
 
 
-class Scope(Struct, frozen=True):
+class SearchScope(Struct, frozen=True):
     """The circumstances of one search.
 
     Attributes:
@@ -108,7 +108,7 @@ class Query(Protocol):
         """The name of the index."""
         ...
 
-    def search(self, contents: Any, scope: Scope) -> Results:
+    def search(self, contents: Any, scope: SearchScope) -> Results:
         """Search contents that were created by the same engine."""
         ...
 
@@ -131,11 +131,11 @@ class SearchSource(Protocol):
         limit: int | None,
         is_partial: bool,
         synonyms: bool | Mapping[str, list[Document]],
-    ) -> tuple[SegmentedContents, Scope] | None:
+    ) -> tuple[SegmentedContents, SearchScope] | None:
         """Bring an index up to date and return its contents, or None if it does not exist.
 
         Args:
-            limit: See `Scope`.
+            limit: See `SearchScope`.
             is_partial: Whether a router merges the results.
             synonyms: Whether the search needs the synonym mappings, or their documents by name.
         """

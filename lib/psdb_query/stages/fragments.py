@@ -18,7 +18,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 
 ACCEPTS_FRAGMENTS: Final[Document] = {"$client": {"fragments": True}}
-"""A router adds this to its `aggregate`. Older routers do not, and older shards ignore it."""
+"""A router adds this to its `aggregate`."""
 EXAMINED: Final = "$examined"
 """The first reply to a request with that marker has the shard's work in this field, for joins."""
 

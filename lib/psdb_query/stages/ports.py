@@ -6,17 +6,14 @@ The query engine does no I/O itself. The caller of a pipeline supplies an implem
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
 from bson.objectid import ObjectId
-from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_query.context import Collation, CompileContext, Env
-from psdb_query.stages.scan_order import ScanOrder
+from psdb_query.context import Env
 
 if TYPE_CHECKING:
     from psdb_query.search.model import SearchSource
@@ -39,92 +36,6 @@ class EncodedBatch(list[Any]):
     """
 
     documents: Batch | None = None
-
-
-class TimeSeries(Struct, frozen=True):
-    """What a join needs to know of a time series.
-
-    Attributes:
-        series_length: Estimates the matches of a value at a path. It returns 0 unless the path is
-            in the metadata, and the series are long enough to be worth a query each.
-    """
-
-    time_field: str
-    series_length: Callable[[str], int]
-
-
-class ForeignSource(Protocol):
-    """Another collection or view, as read by `$lookup`, `$graphLookup` and `$unionWith`.
-
-    Attributes:
-        query_cost: The fixed cost of `run`, as a multiple of that on a local collection.
-        survives_errors: Whether the operation can go on after a query has failed.
-    """
-
-    query_cost: int
-    survives_errors: bool
-
-    @property
-    def examined(self) -> int:
-        """A counter that every query raises by the documents and index entries that it examines."""
-        ...
-
-    @property
-    def time_series(self) -> TimeSeries | None:
-        """Its description, if this is a time series on the server that runs the stage."""
-        ...
-
-    async def size(self) -> int | None:
-        """Return the approximate number of stored documents that a full read examines.
-
-        Return None if some are on a shard that the operation has not needed, which may be down.
-        """
-        ...
-
-    async def count(self, spec: Document, context: CompileContext, run: Any) -> int:
-        """Like `size`, which must have succeeded, for a filter that an index answers alone."""
-        ...
-
-    async def orders_of_queries(self) -> Counter[ScanOrder]:
-        """Count the orders in which its queries and lookups have read the stored documents."""
-        ...
-
-    async def order_of_plan(self, pipeline: Any, run: Any) -> ScanOrder | None:
-        """Plan a `Pipeline` without running it, and return its order if it has a single one."""
-        ...
-
-    def run(self, pipeline: Any, run: Any) -> AsyncIterator[Batch]:
-        """Run a `Pipeline` over the collection, with the `Run` of the calling stage."""
-        ...
-
-    async def view(self) -> Any:
-        """Return the `Pipeline` that defines a view on its collection, or None for a collection."""
-        ...
-
-    async def lookup(
-        self, path: str, values: list[Any], context: CompileContext, run: Any
-    ) -> Batch | None:
-        """Use an index to fetch the documents that match `{path: {$in: values}}`.
-
-        The result may include other documents, but no duplicates. None means that there is no
-        suitable index with the context's collation, and the caller must scan the collection.
-        """
-        ...
-
-    async def is_indexed(
-        self, path: str, values: list[Any], collation: Collation | None, /
-    ) -> bool:
-        """Return whether an index can bound a path to some values or, without any, to a range."""
-        ...
-
-    async def index_entries(
-        self, path: str, values: list[Any], collation: Collation | None, /
-    ) -> int | None:
-        """Count the entries for some values in an index that starts with `path`.
-
-        None means that there is no such index.
-        """
-        ...
 
 
 class SpillFile(Protocol):
@@ -170,8 +81,11 @@ class PipelinePorts(MergePorts, Protocol):
         """Run work that calls JavaScript off the event loop. Used if `Run.scripted` is true."""
         ...
 
-    def foreign(self, database: str, collection: str) -> ForeignSource:
-        """Open another collection or view. A nonexistent one is treated as empty."""
+    def foreign(self, database: str, collection: str) -> Any:
+        """Open another collection or view. A nonexistent one is treated as empty.
+
+        The result is a `ForeignSource`, which runs pipelines and so is defined above this module.
+        """
         ...
 
     def source(

@@ -22,8 +22,6 @@ from psdb_query.stages.model import (
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.specs import check_object, read_object
 
-NOT_AN_ARRAY: Final = 5858203
-
 
 class DocumentsStage(Stage):
     """Outputs the elements of an array expression.
@@ -49,7 +47,7 @@ class DocumentsStage(Stage):
         if self._is_from_router and type(found) is bytes:
             found = list(bson_codec.decode(found).values())
         if type(found) is not list:
-            raise MongoError(NOT_AN_ARRAY, "an array is expected")
+            raise MongoError(5858203, "an array is expected")
         for element in found:
             if type(element) is not dict:
                 raise MongoError(

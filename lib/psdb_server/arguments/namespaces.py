@@ -10,6 +10,8 @@ from psdb_server.arguments.fields import CHECKS
 
 OUT_PREFIX: Final = "tmp.agg_out."
 """The prefix of the temporary collection that `$out` fills and then renames to its target."""
+RENAME_SUFFIX: Final = ".renameCollection"
+"""Ends the name of the temporary copy that a rename to another database fills."""
 BUCKETS: Final = "system.buckets."
 """The prefix of the bucket collection behind a time-series collection in MongoDB."""
 _SYSTEM_CREATABLE: Final = ("system.js", "system.profile", "system.users")

@@ -37,7 +37,7 @@ class Name(NamedTuple):
         return f"{self.name}@{self.db}"
 
 
-Lookup: TypeAlias = Callable[[Name], Document | None]
+RoleFinder: TypeAlias = Callable[[Name], Document | None]
 """Returns the document of a user-defined role, or None."""
 
 
@@ -86,7 +86,7 @@ class EffectiveRoles(NamedTuple):
     restrictions: list[Any]
 
 
-def effective_roles(roles: Iterable[Name], lookup: Lookup) -> EffectiveRoles:
+def effective_roles(roles: Iterable[Name], lookup: RoleFinder) -> EffectiveRoles:
     """Resolve role inheritance. Roles that do not exist are skipped."""
     found: dict[Name, None] = {}
     parts: list[Privileges] = []

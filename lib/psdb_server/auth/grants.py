@@ -125,10 +125,7 @@ def read_audit_field(audit: Any) -> Grants:
     try:
         user = audit.get("$impersonatedUser", {"user": "", "db": ""})
         roles = [Name(row["db"], row["role"]) for row in audit["$impersonatedRoles"]]
-        if "$grants" in audit:
-            required = [((db, name), action) for db, name, action in audit["$grants"]]
-        else:  # A router of version 0.1 sends only the roles.
-            required = list(_ALL_ACCESS)
+        required = [((db, name), action) for db, name, action in audit["$grants"]]
         return Grants(Name(user["db"], user["user"]), roles, required)
     except (AttributeError, KeyError, TypeError, ValueError):
         raise MongoError(Code.BAD_VALUE, f"Malformed {AUDIT_FIELD} field") from None

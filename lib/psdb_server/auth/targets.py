@@ -34,7 +34,7 @@ _ACCESS: Final = {
 _ANONYMOUS: Final = Account(Name("", ""), [], EffectiveRoles([], {}, []))
 
 
-class Target(NamedTuple):
+class AccessTarget(NamedTuple):
     """A collection, or a whole database if `name` is empty."""
 
     db: str
@@ -49,7 +49,7 @@ class _Recorder(Check):
         self.grants.required += [(resource, action) for action in actions]
 
 
-def targets_of(request: Request) -> list[Target]:
+def targets_of(request: Request) -> list[AccessTarget]:
     """Return a request's targets, up to its first invalid argument, which the handler reports."""
     return request.once(_derive)
 
@@ -84,14 +84,16 @@ def written_namespaces(request: Request) -> list[Resource]:
     return [(db, name) for db, name, access in targets_of(request) if access is Access.WRITE]
 
 
-def targets_in(privileges: Iterable[Privilege], kind: Kind) -> list[Target]:
+def targets_in(privileges: Iterable[Privilege], kind: Kind) -> list[AccessTarget]:
     """Return the targets of a command that has demanded these privileges."""
     other = Access.WRITE if kind is Kind.DDL else Access.METADATA
-    targets = (Target(*resource, _ACCESS.get(action, other)) for resource, action in privileges)
+    targets = (
+        AccessTarget(*resource, _ACCESS.get(action, other)) for resource, action in privileges
+    )
     return [target for target in dict.fromkeys(targets) if target.db != CLUSTER[0]]
 
 
-def _derive(request: Request) -> list[Target]:
+def _derive(request: Request) -> list[AccessTarget]:
     command = request.command
     if command.kind is Kind.WRITE:
         return _of_write(request)
@@ -103,11 +105,13 @@ def _derive(request: Request) -> list[Target]:
     return targets_in(check.grants.required, command.kind)
 
 
-def _of_write(request: Request) -> list[Target]:
+def _of_write(request: Request) -> list[AccessTarget]:
     """Skip the rule, which reads every statement only to distinguish the write privileges."""
     if request.command.names_collection:
         name = request.target
-        return [Target(request.db, name, Access.WRITE)] if type(name) is str else []
+        return [AccessTarget(request.db, name, Access.WRITE)] if type(name) is str else []
     with suppress(MongoError):
-        return [Target(db, name, Access.WRITE) for db, name, _ in request.once(bulk_namespaces)]
+        return [
+            AccessTarget(db, name, Access.WRITE) for db, name, _ in request.once(bulk_namespaces)
+        ]
     return []

@@ -5,7 +5,7 @@ authentication enabled, a server signs each time it returns with a key that the 
 adopts a client's time only if the signature is valid. A time signed with an unknown key is ignored
 rather than rejected, because keys are rotated one server at a time.
 
-A server signs with its key file, which earlier releases can verify too. Without a key file, it uses
+A server signs with its key file. Without a key file, it uses
 a key that its replica set or its config servers store, and every server with TLS accepts that key.
 While only some servers have a key file, the others receive times that they cannot verify. If a read
 depends on such a time, they fetch the current time from their peers instead.

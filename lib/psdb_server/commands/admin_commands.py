@@ -6,6 +6,7 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.addresses import split_address
 from psdb_server.arguments.fields import is_number, type_name
 from psdb_server.diagnostics import process_info
 from psdb_server.dispatch.command import Reply, Request, bind
@@ -42,10 +43,8 @@ def _log_process_details(request: Request) -> None:
     """Identify the server in a new log file, which lacks the lines of its startup."""
     node = request.node
     log = node.world.log.bind(component="CONTROL", ctx=request.connection.context)
-    host, _, port = node.host.rpartition(":")
-    log.info(
-        20721, "Process Details", pid=str(process_info.process_id()), port=int(port), host=host
-    )
+    host, port = split_address(node.host)
+    log.info(20721, "Process Details", pid=str(process_info.process_id()), port=port, host=host)
     options = {name: value for name, value in node.options.items() if name != "argv"}
     log.info(21951, "Options set by command line", options=options)
 

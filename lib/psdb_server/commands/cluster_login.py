@@ -11,21 +11,32 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import CHECKS
 from psdb_server.dispatch.command import Reply, Request, bind
+from psdb_wire import previous_release, protocol
 from psdb_wire.handshake import NONCE_BYTES, check_proofs, keys_of
 from psdb_wire.states import PeerKind
 
 _LOG_INTERVAL_SECONDS: Final = 60.0
 
 
-def challenge_peer(request: Request) -> Document:
-    """Handle a `hello` with `internalClient`, and return the challenge fields for its reply."""
-    world, connection = request.node.world, request.connection
-    claimed = request.args["internalClient"].get("clusterId")
+def greet_peer(request: Request) -> Document:
+    """Handle a `hello` with `internalClient`, and return the fields for its reply."""
+    connection, client = request.connection, request.args["internalClient"]
+    fields: Document = {}
+    if protocol.FIELD in client:
+        protocol.check(client)
+        fields |= protocol.STATEMENT
+    claimed = client.get("clusterId")
     connection.cluster_id = claimed if type(claimed) is ObjectId else None
-    process_id = request.args["internalClient"].get("processId")
+    process_id = client.get("processId")
     connection.process_id = process_id if type(process_id) is str else ""
-    # Only older releases omit the id, except in a simulation, where no server has one.
-    connection.is_older_server = bool(world.process_id) and process_id is None
+    if connection.cluster_id is not None:
+        fields |= previous_release.HELLO_FIELDS
+    return fields | _challenge(request)
+
+
+def _challenge(request: Request) -> Document:
+    """Return the challenge for a peer, or accept one that needs to prove no key."""
+    world, connection = request.node.world, request.connection
     if not keys_of(world):
         by_certificate = world.tls is not None and world.tls.accepts_x509
         # With access control on, an unverified claim would bypass all authorization.
@@ -37,7 +48,7 @@ def challenge_peer(request: Request) -> Document:
         return {}
     nonce = request.args.get("clusterNonce", b"")
     if len(nonce) != NONCE_BYTES:
-        return {}  # an older release, or not a server
+        return {}  # not a server
     challenge = world.secrets(NONCE_BYTES)
     connection.challenge = bytes(nonce) + challenge
     return {"clusterNonce": Binary(challenge)}

@@ -26,7 +26,6 @@ from psdb_server.parameters import SESSION_MINUTES
 from psdb_wire import identity
 from psdb_wire.compression import DEFAULT_ENABLED, negotiate
 from psdb_wire.frames import EXHAUST_ALLOWED
-from psdb_wire.handshake import CHECKS_CLUSTER_ID
 
 CLIENT_METADATA_BYTES_MAX: Final = 512
 APP_NAME_BYTES_MAX: Final = 128
@@ -40,9 +39,7 @@ async def hello(request: Request) -> Reply:
     node, connection = request.node, request.connection
     if connection.is_balanced:
         _check_balanced(request)
-    challenge = cluster_login.challenge_peer(request) if "internalClient" in request.args else {}
-    if connection.cluster_id is not None and "internalClient" in request.args:
-        challenge[CHECKS_CLUSTER_ID] = True
+    greeting = cluster_login.greet_peer(request) if "internalClient" in request.args else {}
     if identity.FIELD in request.args.get("internalClient", ()):
         connection.state[identity.FIELD] = True
     if "client" in request.args:
@@ -53,7 +50,7 @@ async def hello(request: Request) -> Reply:
         connection.compressors = negotiate(request.args["compression"], enabled)
     client_version = _client_topology_version(request)
     if client_version is None:
-        return _describe(request) | challenge | login
+        return _describe(request) | greeting | login
     wait = request.args["maxAwaitTimeMS"] / 1000
     if request.message.flags & EXHAUST_ALLOWED:
         connection.state[STREAMED] = request.command.name

@@ -117,18 +117,12 @@ COMMANDS: Final = (
         passes_lock=True,
     ),
     _request(
-        "_configsvrJoinAlterations",
-        "Internal: wait for a change of a collection's options or indexes.",
-        target="string",
-    ),
-    _request(
         "_configsvrLease",
         "Internal: grant a lease on a database's placement.",
         (Field("version", "object", required=True), Field("begun", "bool", required=True)),
         target="string",
         passes_lock=True,
     ),
-    _request("_configsvrListDatabases", "Internal: list databases.", writes=False),
     _request(
         "_configsvrReadRouting",
         "Internal: return a routing table, also from a secondary.",

@@ -187,17 +187,6 @@ COMMANDS: Final = (
         in_transaction=InTransaction.ENDS,
     ),
     _step(
-        "_shardsvrRangeSize",
-        "Internal: measure the size of a range.",
-        (
-            Field("ns", "string", required=True),
-            Field("keyPattern", "object", required=True),
-            Field("min", "object", required=True),
-            Field("max", "object", required=True),
-            Field("enough", "int"),
-        ),
-    ),
-    _step(
         "_shardsvrReadStranded",
         "Internal: read a batch of stranded documents.",
         (Field("ns", "string", required=True),),
@@ -325,13 +314,6 @@ COMMANDS: Final = (
         "_shardsvrSetSecurity",
         "Internal: adopt the cluster's rule for direct access and its key for times.",
         (Field("twoShards", "bool", required=True), Field("timeKey", "bool", required=True)),
-    ),
-    _step(
-        "_shardsvrTakeBackIndexes",
-        "Internal: drop indexes that another shard refused.",
-        (Field("indexes", "array", required=True),),
-        admin_only=False,
-        target="string",
     ),
     _step(
         "_shardsvrTakeCopies",

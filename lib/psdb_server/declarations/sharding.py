@@ -310,6 +310,13 @@ COMMANDS: Final = (
         awaits_range_deletion=True,
     ),
     _control(
+        "psdbBalancerStatus",
+        "Answer like balancerCollectionStatus, to a user who may only monitor.",
+        rule=on_cluster("shardDrainingStatus"),
+        writes=False,
+        write_concern=False,
+    ),
+    _control(
         "psdbRecoverStranded",
         "Move stranded documents to the shards that own them.",
         (Field("restore", "bool"),),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -16,6 +17,13 @@ def memory_limits() -> Iterator[int]:
         limit = _read(group / "memory.max") or _read(group / "memory.limit_in_bytes")
         if limit.isdigit():
             yield int(limit)
+
+
+def cores_available() -> int:
+    """Return the number of cores that CPU affinity and the control group allow, at least 1."""
+    affinity = getattr(os, "sched_getaffinity", None)
+    cores = len(affinity(0)) if affinity is not None else os.cpu_count() or 1
+    return max(1, min([cores, *core_limits()]))
 
 
 def core_limits() -> Iterator[int]:

@@ -19,6 +19,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_wire.identity import NO_SHARD, WrongServerError
+from psdb_wire.protocol import UPGRADE_PATH
 from psdb_world.ports import Network
 
 ERROR: Final = "error"
@@ -133,6 +134,11 @@ class Finding(msgspec.Struct, frozen=True, rename="camel"):
     def with_severity(self, *, stops_writes: bool) -> Finding:
         return msgspec.structs.replace(self, severity=ERROR if stops_writes else WARNING)
 
+    def served_by(self, host: str) -> Finding:
+        """Attribute the finding of a member without a port to the router of its process."""
+        own = msgspec.structs.replace(self, member=host, run_on=self.command and host)
+        return own.with_setting_command(host)
+
     def without_command(self) -> Finding:
         return msgspec.structs.replace(self, command="", run_on="", loses="")
 
@@ -165,16 +171,9 @@ def documents(findings: Iterable[Finding]) -> list[Document]:
 def parse(reply: Document) -> list[Finding]:
     """Return the findings in another server's reply."""
     try:
-        found = msgspec.convert(reply.get("findings", []), list[Finding])
+        return msgspec.convert(reply.get("findings", []), list[Finding])
     except msgspec.ValidationError:
         return []
-    return [one.without_command() if _is_unfounded(one) else one for one in found]
-
-
-def _is_unfounded(finding: Finding) -> bool:
-    """Recognize the commands that version 0.5.0 advises from one server's view."""
-    is_force = "force: true" in finding.command and not finding.loses
-    return is_force or finding.kind in (Kind.NOT_INITIATED, Kind.UNREACHABLE_SET)
 
 
 def summary(findings: Iterable[Finding]) -> Document:
@@ -194,6 +193,9 @@ def of_connection(network: Network, address: str, error: MongoError) -> Finding:
         if error.message.endswith(NO_SHARD):
             remedy += f". If this is the right one, the shard has lost its data. {LOST_SET_REMEDY}"
         return Finding(Kind.WRONG_SERVER, address, error.message, remedy)
+    if error.code == Code.INCOMPATIBLE_SERVER_VERSION:
+        cause = error.message.removesuffix(f". {UPGRADE_PATH}")
+        return Finding(Kind.OLD_VERSION, address, cause, UPGRADE_PATH)
     if error.code in (Code.AUTHENTICATION_FAILED, Code.UNAUTHORIZED):
         remedy = "Restart it with the same --keyFile and --clusterAuthMode as the other servers"
         return Finding(

@@ -11,7 +11,8 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
-from psdb_server.diagnostics.process_info import cores_available, memory_total_bytes
+from psdb_server.diagnostics.control_groups import cores_available
+from psdb_server.diagnostics.process_info import memory_total_bytes
 from psdb_world.platforms import system
 
 _CPUS: Final = Path("/proc/cpuinfo")

@@ -48,10 +48,3 @@ def resources() -> Document:
 def memory_total_bytes() -> int:
     """Return the physical memory, or the control group's limit if that is lower."""
     return min([system.physical_memory_bytes(), *control_groups.memory_limits()])
-
-
-def cores_available() -> int:
-    """Return the number of cores that CPU affinity and the control group allow, at least 1."""
-    affinity = getattr(os, "sched_getaffinity", None)
-    cores = len(affinity(0)) if affinity is not None else os.cpu_count() or 1
-    return max(1, min([cores, *control_groups.core_limits()]))

@@ -10,6 +10,7 @@ from bson.int64 import Int64
 from psdb_base import limits
 from psdb_base.documents.values import Document
 from psdb_base.former_behavior import Former
+from psdb_base.identifiers.addresses import host_name
 from psdb_base.mongodb_versions import Version
 from psdb_base.version import PSDB_VERSION
 from psdb_server.diagnostics import process_info
@@ -38,7 +39,7 @@ def build_fields(version: Version) -> Document:
 
 def startup_entry(host: str, started_ms: int, options: Document, version: Version) -> Document:
     """Return the document of `local.startup_log` that describes this process."""
-    name, (seconds, ms) = host.rpartition(":")[0], divmod(started_ms, 1000)
+    name, (seconds, ms) = host_name(host), divmod(started_ms, 1000)
     local_time = datetime.fromtimestamp(seconds, UTC).astimezone().ctime().rpartition(" ")[0]
     return {
         "_id": f"{name}-{started_ms}",

@@ -45,7 +45,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
         listens_at: Its address according to its command line.
         fork: The lineage, term and index from which its incarnation was forced.
         invited_by: A member whose configuration lists this server, which has none itself.
-        indexes: None unless it has the set's data, and is later than version 0.8.0.
+        indexes: None unless it has the set's data.
     """
 
     set_name: str
@@ -72,7 +72,7 @@ class Answer(msgspec.Struct):
         hello: Empty if the server is silent.
         failure: Why it has not answered `psdbHealth`.
         host: The address by which its findings refer to it.
-        report: None unless it is a member of a replica set, and later than version 0.5.0.
+        report: None unless it is a member of a replica set.
         wall_ms: The time on its clock, if known.
         settings: Its copy of the cluster's settings, by name. Only another server receives it.
         indexes: A digest of each index, by a name for people, if the members' indexes differ.

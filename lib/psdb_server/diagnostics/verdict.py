@@ -1,9 +1,9 @@
 """The verdict on a deployment: the answers of a `survey`, reconciled into one list of findings.
 
 Servers disagree for ordinary reasons, so their answers are ranked. A primary knows best; the others
-then add only what they know about themselves. Without a primary, the member with the most recent
-log describes the set. Servers that belong to different deployments under one name cannot be ranked.
-That conflict is an error, and suppresses every command.
+then add only what they know about themselves, and the members that they refuse as too old. Without
+a primary, the member with the most recent log describes the set. Servers that belong to different
+deployments under one name cannot be ranked. That conflict is an error, and suppresses all commands.
 """
 
 from __future__ import annotations
@@ -122,7 +122,7 @@ def _reported(members: list[Answer], name: str) -> list[Finding]:
             if one.kind == Kind.NOT_INITIATED and answer.address in listed:
                 continue
             if has_primary and answer is not members[0]:
-                if one.member == answer.host:
+                if one.member == answer.host or one.kind == Kind.OLD_VERSION:
                     found.append(one.with_severity(stops_writes=False))
             elif one.member != name or not is_explained:
                 is_running = any(other.address == one.member for other in members)

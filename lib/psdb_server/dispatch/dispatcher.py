@@ -249,6 +249,8 @@ class CommandNode(NodeBase):
         self, op: Operation, message: Message, reply: bytes | None, error: Exception | None
     ) -> None:
         """Log, account for and unregister an operation. `reply` is a whole message."""
+        if op.cursor_id:
+            self._guard_cursor(op, has_failed=error is not None)
         raw = None if reply is None else memoryview(reply)[BODY_AT:]
         micros = int((self.world.clock.monotonic() - op.started - op.idle_seconds) * 1_000_000)
         if error is not None:
@@ -260,6 +262,21 @@ class CommandNode(NodeBase):
             self.ended(op, micros, raw, error)
         finally:
             self.operations.end(op, micros)
+
+    def _guard_cursor(self, op: Operation, *, has_failed: bool) -> None:
+        """Close an operation's cursor if its reply is never read.
+
+        The sender lacks the cursor's id or a batch, and the cursor would delay range deletions.
+        """
+        cursor_id, connection = op.cursor_id, op.connection
+
+        def close() -> None:
+            self.services.keep(self.cursors.kill(cursor_id))
+
+        if has_failed or connection is None or connection.closed:
+            close()
+        else:
+            connection.on_withdrawn = close
 
     def error_message(
         self, error: BaseException, message: Message, *, injected: bool = False

@@ -9,13 +9,13 @@ from psdb_base.scheduling.large_requests import retained
 from psdb_base.scheduling.pausing import pace, pausable
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.replies import cursor_elements
-from psdb_server.sessions.cursors import Cursor, ListSource, Source
+from psdb_server.sessions.cursors import Cursor, CursorSource, ListSource
 
 
 async def open_cursor(
     request: Request,
     ns: str,
-    source: Source,
+    source: CursorSource,
     size: int,
     *,
     is_last: bool = False,
@@ -52,6 +52,7 @@ async def open_cursor(
     if op.snapshot is not None:
         op.snapshot.pin()
     request.node.cursors.register(cursor)
+    op.cursor_id = cursor.id
     return cursor, batch
 
 

@@ -33,6 +33,7 @@ from psdb_server import dispatch
 from psdb_server.auth.authorization import authorize, guard_cursors, is_restricted
 from psdb_server.dispatch.command import Command, Request
 from psdb_server.dispatch.command_table import CommandTable
+from psdb_server.dispatch.locales import check_locales, may_name_locale
 
 AdmissionCheck: TypeAlias = Callable[[Request], Awaitable[None] | None]
 """Returns None to admit a request at once, or an awaitable to wait for. Raises to reject it."""
@@ -120,6 +121,8 @@ class MiddlewareStack:
         if enforces_auth:
             run = guard_cursors(command, run)
         checks = [step.check for step in self._admissions if step.applies_to(command)]
+        if may_name_locale(command):
+            checks.insert(0, check_locales)
         if is_older:
             checks.insert(0, dispatch.older_versions.check_fields)
         if is_restricted(command, enforces_auth=enforces_auth):

@@ -128,6 +128,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         counted: It returned the collection's document count, without a plan.
         returned: The number of documents in its reply, or None if the command returns none.
         origin: For a `getMore`, the command that opened the cursor.
+        cursor_id: The cursor that it has opened or advanced, and left open.
         committed: It reads only committed data.
         snapshot: The transaction or historical snapshot that it reads, or None for the latest
             state.
@@ -172,6 +173,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     lookup: Any = None
     returned: int | None = None
     origin: Document | None = None
+    cursor_id = 0
     profiled = False
     committed = False
     snapshot: SnapshotT | None = None

@@ -24,6 +24,7 @@ _HEAD = struct.Struct("<iiii5xi")
 _INT32 = struct.Struct("<i")
 _INT64 = struct.Struct("<q")
 _ARRAY: Final = 0x04
+_PARTIAL_ELEMENT: Final = b"\x08partialResultsReturned\x00\x01"
 _ID_ELEMENT: Final = struct.Struct("<4sq")
 _TIMESTAMP = struct.Struct("<II")
 _BEFORE_TIME: Final = b"\x03$clusterTime\0\x58\0\0\0\x11clusterTime\0"
@@ -63,7 +64,7 @@ def cursor_elements(
     array_bytes, pieces = array_pieces(batch)
     rest = b"".join(
         (
-            b"\x08partialResultsReturned\x00\x01" if partial else b"",
+            _PARTIAL_ELEMENT if partial else b"",
             b"\x12id\x00",
             _INT64.pack(cursor_id),
             b"\x02ns\x00",
@@ -88,8 +89,8 @@ def _token_element(token: str) -> bytes:
 def cursor_id_of(reply: bytes, first: int = BODY_AT + 4) -> int | None:
     """Return the cursor id of a reply whose first element is `cursor`, or else None.
 
-    The layout must be that of `cursor_elements`: the batch, which is skipped by its length, and
-    then the id.
+    The layout must be that of `cursor_elements`: the batch, which is skipped by its length, the
+    mark of partial results if any, and then the id.
 
     Args:
         first: The offset of the first element; by default, that in a whole message.
@@ -97,7 +98,10 @@ def cursor_id_of(reply: bytes, first: int = BODY_AT + 4) -> int | None:
     if not reply.startswith(b"\x03cursor\0", first) or reply[first + 12] != _ARRAY:
         return None
     at = reply.index(0, first + 13) + 1
-    name, cursor_id = _ID_ELEMENT.unpack_from(reply, at + _INT32.unpack_from(reply, at)[0])
+    at += _INT32.unpack_from(reply, at)[0]
+    if reply.startswith(_PARTIAL_ELEMENT, at):
+        at += len(_PARTIAL_ELEMENT)
+    name, cursor_id = _ID_ELEMENT.unpack_from(reply, at)
     return cursor_id if name == b"\x12id\0" else None
 
 

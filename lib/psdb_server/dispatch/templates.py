@@ -37,8 +37,10 @@ from psdb_server import dispatch
 from psdb_server.arguments.generic import REQUEST_FIELDS, parse_statement_ids
 from psdb_server.arguments.generic_values import Generic
 from psdb_server.auth.grants import AUDIT_FIELD, Grants
+from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.dispatcher import CommandNode
+from psdb_server.dispatch.locales import COLLATION_FIELD, may_name_locale
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import OK_ELEMENT, close_body
 from psdb_server.prepared.field_lists import has_only_fields
@@ -131,6 +133,7 @@ class RequestTemplate:
         page: Its limit and skip, as far as they have placeholders. They are also in `body`.
         after: Its `afterClusterTime`, as an integer.
         has_request_fields: Whether it has any of the `REQUEST_FIELDS`.
+        may_name_locale: Whether a statement can have a collation for the general path to check.
         newer_names: Finds the fields that the general path must check for `--mongodb-version`.
         send: Sends its reply at once, so that the client need not wait for the accounting.
         fast_path: The cached handler, or None if it has not been opened or has been invalidated.
@@ -170,6 +173,7 @@ class RequestTemplate:
         "has_request_fields",
         "head",
         "lsid",
+        "may_name_locale",
         "name",
         "newer_names",
         "node",
@@ -237,6 +241,10 @@ class RequestTemplate:
         version = node.parameters.version
         self.newer_names = (
             None if version is LATEST else dispatch.older_versions.newer_names(self.name, version)
+        )
+        declaration = DECLARATIONS[self.name]
+        self.may_name_locale = bool(
+            declaration.statements and may_name_locale(declaration) and not self._is_from_server
         )
 
     def _compile_tail(self, raw: bytes, at: int, fields: list[tuple[str, int, int, int]]) -> None:
@@ -500,6 +508,7 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
                 node.optimizations.allows("fastPath")
                 and not node.fail_points.active
                 and not (template.newer_names and template.newer_names.search(raw))
+                and not (template.may_name_locale and COLLATION_FIELD in raw)
                 and (not template.has_request_fields or template.take_request_fields())
             ):
                 fast_path = template.fast_path = template.fast_path or node.open_fast_path(

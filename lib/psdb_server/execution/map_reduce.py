@@ -241,7 +241,7 @@ def pipeline_of(args: Document) -> list[Document]:
     return spec
 
 
-class Target(MergePorts, Protocol):
+class OutputPorts(MergePorts, Protocol):
     """The operations needed to write results to a collection."""
 
     async def out(self, target: Any, batches: AsyncIterator[Batch]) -> None:
@@ -255,7 +255,7 @@ class Target(MergePorts, Protocol):
         ...
 
 
-async def write_results(job: Job, output: Output, target: Target, env: Env) -> Document:
+async def write_results(job: Job, output: Output, target: OutputPorts, env: Env) -> Document:
     """Write the results and return the command's reply."""
     if output.kind == "replace":
         await target.out(OutTarget(output.database, output.collection), job.results())
@@ -273,13 +273,15 @@ async def write_results(job: Job, output: Output, target: Target, env: Env) -> D
     return {"result": where}
 
 
-async def _joined(job: Job, output: Output, target: Target, env: Env) -> AsyncIterator[Batch]:
+async def _joined(job: Job, output: Output, target: OutputPorts, env: Env) -> AsyncIterator[Batch]:
     """Yield the results, reduced with the target's existing values."""
     async for batch in job.results():
         yield await job.join(batch, await _existing(target, output, batch, env))
 
 
-async def _existing(target: Target, output: Output, batch: Batch, env: Env) -> dict[bytes, Any]:
+async def _existing(
+    target: OutputPorts, output: Output, batch: Batch, env: Env
+) -> dict[bytes, Any]:
     """Return the target's existing values for the keys of a batch."""
     spec: Document = {"_id": {"$in": [document["_id"] for document in batch]}}
     found: dict[bytes, Any] = {}

@@ -326,11 +326,15 @@ class ReplicaSetShard:
                     with suppress(TimeoutError):
                         async with asyncio.timeout(None if ticket is None else PAUSE_SECONDS):
                             await shield(self._changed)
-        raise MongoError(
-            Code.FAILED_TO_SATISFY_READ_PREFERENCE,
+        message = (
             f"Could not find host matching read preference {preference.describe()} for set "
-            f"{self.view.name}",
+            f"{self.view.name}"
         )
+        for address, failure in self.failures().items():
+            if failure.code == Code.INCOMPATIBLE_SERVER_VERSION:
+                message += f" :: caused by :: {address}: {failure.message}"
+                break
+        raise MongoError(Code.FAILED_TO_SATISFY_READ_PREFERENCE, message)
 
     def _is_dead(self) -> bool:
         """Return whether no election can be expected to end the wait for a primary."""

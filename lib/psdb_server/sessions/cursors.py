@@ -36,7 +36,7 @@ from psdb_world.collector import release_later
 from psdb_world.ports import World
 
 
-class Source(Protocol):
+class CursorSource(Protocol):
     """The producer of a cursor's documents."""
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
@@ -57,7 +57,7 @@ class Source(Protocol):
         ...
 
 
-class AwaitSource(Source, Protocol):
+class AwaitSource(CursorSource, Protocol):
     """The source of an `awaitData` cursor, which can wait for new documents."""
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
@@ -155,7 +155,7 @@ class Cursor(Struct, eq=False):
     """
 
     ns: str
-    source: Source
+    source: CursorSource
     lsid: SessionId | None
     id: int = 0
     txn_number: int | None = None

@@ -106,4 +106,4 @@ def check_namespace(
 
 
 AS_READER: Final = {"$client": {"readOnly": True}}
-"""Marks the commit of a participant that its router takes for a reader. Older shards ignore it."""
+"""Marks the commit of a participant that its router takes for a reader."""

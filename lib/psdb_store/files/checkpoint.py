@@ -31,7 +31,7 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
-from psdb_base.encoding.extjson import document_line, older_line
+from psdb_base.encoding.extjson import document_line
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import hosted_for_all, pausable, yield_point
@@ -53,7 +53,7 @@ from psdb_store.files.manifest import NAME, document_fragment, line_of, manifest
 from psdb_store.files.obsolete import ObsoleteFiles
 from psdb_store.log.log_reader import LogReader
 from psdb_store.log.raft_log import RaftLog
-from psdb_store.log.segments import WITH_DOLLAR_NAMES, Position
+from psdb_store.log.segments import Position
 from psdb_store.options import StoreOptions
 from psdb_store.pages.roots import Root
 from psdb_store.pages.tables import PagedRecords
@@ -216,7 +216,7 @@ class Checkpointer:
         is_saved = is_saved and indexes == self._saved_indexes
         if self._state.applier.applied == self.position and is_saved:
             await self._record_position()
-            if self.obsolete.waiting:
+            if self.obsolete.waiting or self._log_reader.has_surplus:
                 await self._remove_obsolete({bytes(c.uuid) for c in catalog.all()})
             return
         capture = self._capture()
@@ -402,8 +402,7 @@ class Checkpointer:
                     data.garbage_bytes += await compaction.line_bytes(
                         self._space, data, saved, start
                     )
-            is_older = self._raft_log.log_format() < WITH_DOLLAR_NAMES
-            await hosted_for_all(_append_slice(writer, batch, captured.saved_rid, is_older))
+            await hosted_for_all(_append_slice(writer, batch, captured.saved_rid))
             await yield_point()
         await writer.finish()
         if c.data is None and c.dropped:
@@ -504,10 +503,7 @@ def _abandoned() -> MongoError:
 
 @pausable
 async def _append_slice(
-    writer: FileWriter,
-    rows: list[tuple[int, Record | bytes | None]],
-    saved_rid: int,
-    is_older: bool,
+    writer: FileWriter, rows: list[tuple[int, Record | bytes | None]], saved_rid: int
 ) -> None:
     """Write the lines of some dirty records, in pieces of bounded size."""
     texts = [text for _, text in rows if type(text) is bytes]
@@ -520,7 +516,7 @@ async def _append_slice(
         return
     rids, lines, size = [], [], 0
     for rid, unsaved in rows:
-        if line := _line(rid, unsaved, saved_rid, is_older):
+        if line := _line(rid, unsaved, saved_rid):
             rids.append(rid)
             lines.append(line)
             if (size := size + len(line)) > PIECE_BYTES:
@@ -547,16 +543,14 @@ async def _append_text(
 
 
 @pausable
-def _line(rid: int, unsaved: Record | bytes | None, saved_rid: int, is_older: bool) -> bytes:
+def _line(rid: int, unsaved: Record | bytes | None, saved_rid: int) -> bytes:
     """Return the line for a dirty record; b"" if it was deleted before it was ever saved."""
     if unsaved is None:
         return deletion_line(rid) if rid <= saved_rid else b""
     if type(unsaved) is bytes:
         return record_line(rid, unsaved)
     assert type(unsaved) is Record
-    text = document_line(unsaved.raw, unsaved.peek())
-    # Until the log's format changes, an older release may receive this file or open it again.
-    return record_line(rid, older_line(text) if is_older else text)
+    return record_line(rid, document_line(unsaved.raw, unsaved.peek()))
 
 
 def _mark_dirty_again(capture: _Capture, state: StateMachine) -> None:

@@ -5,7 +5,7 @@
 | field | meaning |
 |---|---|
 | `psdb` | "manifest" |
-| `format` | 3, or 2 while the log entries are in format 1 |
+| `format` | 3 |
 | `entries` | format of the last log entry; absent in format 2 |
 | `index`, `term`, `hash` | log position of the checkpoint |
 | `time` | cluster time of that entry, `{"$timestamp":{"t","i"}}` |
@@ -18,9 +18,8 @@
 | `files` | list (of one): `path`, `bytes`, `lines`, `garbage` (optional), `digest` |
 | `sessions` | like `files`, possibly empty: the file of retryable-write records |
 
-Format 1 stored the session records inline in `sessions`. Formats 1 and 2 are still read, and format
-2 is written as long as a member of the replica set may not support format 3. Options and index
-specifications are Extended JSON, like documents.
+Format 1 stored the session records inline in `sessions`. Formats 1 and 2 are still read. Options
+and index specifications are Extended JSON, like documents.
 """
 
 from __future__ import annotations
@@ -138,8 +137,7 @@ def manifest_line(
     prepared: list[dict[str, Any]],
 ) -> bytes:
     fields = {
-        "psdb": "manifest",
-        **({"format": FORMAT, "entries": entries} if entries > 1 else {"format": 2}),
+        "psdb": "manifest", "format": FORMAT, "entries": entries,
         "index": position.index, "term": position.term, "hash": position.hash,
         "time": {"$timestamp": {"t": time.time, "i": time.inc}},
         "nextFile": next_file,

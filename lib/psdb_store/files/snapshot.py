@@ -56,7 +56,7 @@ T = TypeVar("T")
 
 THREAD: Final = "snapshot"
 WITH_LOG: Final = "log"
-"""The value of a backup's commands with which it takes the log instead of a new checkpoint."""
+"""The value of `_psdbBackupBegin` with which a backup takes the log instead of a new checkpoint."""
 
 
 class PinnedSnapshot(Struct):

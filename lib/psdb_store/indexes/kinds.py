@@ -12,6 +12,7 @@ from psdb_base.documents.order import Collation
 from psdb_base.documents.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.filters import compile_filter
+from psdb_query.stored_definitions import upgraded
 from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.keys import KeyMaker, make_plain, sign_of
@@ -72,7 +73,9 @@ def make_index(c: Collection, spec: Document, since_ms: int) -> Index:
     collation = compile_collation(spec.get("collation"))
     if is_id_pattern(spec["key"]) and (spec["name"] == "_id_" or not c.is_timeseries):
         return IdIndex(spec, make(spec, collation), c.ids, collation=collation, since_ms=since_ms)
-    partial = compile_partial(spec, collation) if "partialFilterExpression" in spec else None
+    partial = None
+    if "partialFilterExpression" in spec:
+        partial = compile_partial(upgraded(spec), collation)
     index = Index(
         spec, name, make(spec, collation), partial=partial, collation=collation, since_ms=since_ms
     )

@@ -1,6 +1,6 @@
 """Extra restrictions that special indexes, and those of a time series, place on documents.
 
-They reject arrays in certain fields and invalid polygon holes, even though keys could be generated.
+They reject arrays in certain fields and some invalid polygons, even though keys could be generated.
 The checks apply to writes and index builds, never when stored data is loaded or migrates.
 """
 
@@ -84,7 +84,7 @@ def _check_2dsphere(doc: Document, name: str, direction: Any, mask: int) -> Mong
     if not mask >> (len(parts) - 1) & 1:
         try:
             for value in paced(values):
-                geo.geojson.check_holes(value)
+                geo.geojson.check_new_shape(value)
         except MongoError as error:
             message = f"Can't extract geo keys: {text_of(doc)}  {error.message}"
             return MongoError(_NO_GEO_KEYS, message)

@@ -1,9 +1,4 @@
-"""Encoding of inserts, updates and deletes as log effects. `entry` documents the fields.
-
-Entry format 1 is written as long as a member of the replica set supports nothing newer. In that
-format an update is a diff or the whole document, whichever is smaller, and the document key is only
-`_id`.
-"""
+"""Encoding of inserts, updates and deletes as log effects. `entry` documents the fields."""
 
 from __future__ import annotations
 
@@ -11,17 +6,9 @@ from typing import Final
 
 from bson.objectid import ObjectId
 
-from psdb_base.documents import diff as differences
-from psdb_base.documents.repeated_names import has_repeated_names, with_single_id
+from psdb_base.documents.repeated_names import with_single_id
 from psdb_base.documents.values import Document
-from psdb_base.encoding import bson_codec
-from psdb_base.encoding.extjson import (
-    LINE_SEPARATOR,
-    document_line,
-    document_lines,
-    joined_lines,
-    older_line,
-)
+from psdb_base.encoding.extjson import LINE_SEPARATOR, document_line, document_lines, joined_lines
 from psdb_base.scheduling.pausing import declare_pure
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.records.rows import Rows
@@ -30,33 +17,25 @@ declare_pure(__name__)
 
 BY_TIME_AND_METADATA: Final = ("rangeDeletion", "ttl")
 """The origins that delete measurements regardless of their other fields, which are not logged."""
-_DIFF_WORTHWHILE_BYTES: Final = 128
-"""Format 1 logs smaller documents whole, since a diff plus its key would be no smaller."""
 
 
-def encode(
-    rows: Rows, shard_key: KeyPattern | None, by: str | None, *, is_format_1: bool
-) -> list[bytes]:
-    """Return the effect of each row. Pre-images and format 1 need the whole documents."""
-    c, kind, pattern = rows.collection, rows.kind, None if is_format_1 else shard_key
+def encode(rows: Rows, shard_key: KeyPattern | None, by: str | None) -> list[bytes]:
+    """Return the effect of each row. Pre-images need the whole documents."""
+    c, kind = rows.collection, rows.kind
     if not rows.olds:
         head, end = c.log_insert, b',"upsert":true}' if kind == "upsert" else b"}"
-        if pattern is None:
-            return _filled(
-                head, b'%d,"o":%b' + (b"}" if is_format_1 else end), rows.rids, rows.lines
-            )
-        keys = _key_lines(pattern, rows.docs, are_plain=all(rows.plain))
+        if shard_key is None:
+            return _filled(head, b'%d,"o":%b' + end, rows.rids, rows.lines)
+        keys = _key_lines(shard_key, rows.docs, are_plain=all(rows.plain))
         return _filled(head, b'%d,"k":%b,"o":%b' + end, rows.rids, keys, rows.lines)
-    keys = _key_lines(pattern, rows.old_docs)
+    keys = _key_lines(shard_key, rows.old_docs)
     if kind == "delete":
-        origin = b',"by":"%b"' % rows.origin.encode() if rows.origin and not is_format_1 else b""
+        origin = b',"by":"%b"' % rows.origin.encode() if rows.origin else b""
         effects = _filled(c.log_delete, b'%d,"k":%b' + origin + b"}", rows.rids, keys)
-    elif is_format_1:
-        return [_updated_format_1(rows, at, key) for at, key in enumerate(keys)]
     else:
         form = b'%d,"k":%b,"diff":%b}' if kind == "diff" else b'%d,"k":%b,"o":%b}'
         effects = _filled(c.log_update, form, rows.rids, keys, rows.lines)
-    if is_format_1 or not c.keeps_pre_images:
+    if not c.keeps_pre_images:
         return effects
     return [
         b'%b,"before":%b}' % (effect[:-1], line)
@@ -100,18 +79,3 @@ def _id_line(doc: Document) -> bytes:
     if type(identifier) is int and -(2**31) <= identifier < 2**31:
         return b'{"_id":%d}' % identifier
     return document_lines([{"_id": identifier} if "_id" in doc else {}])[0]
-
-
-def _updated_format_1(rows: Rows, at: int, key: bytes) -> bytes:
-    head, rid, raw, doc = rows.collection.log_update, rows.rids[at], rows.raws[at], rows.docs[at]
-    if len(raw) > _DIFF_WORTHWHILE_BYTES and not has_repeated_names([rows.old_docs[at], doc]):
-        delta = differences.diff(rows.old_docs[at], doc)
-        delta_raw = bson_codec.encode(delta)
-        if 2 * len(delta_raw) <= len(raw):
-            return b'%b%d,"k":%b,"diff":%b}' % (
-                head,
-                rid,
-                key,
-                older_line(document_line(delta_raw, delta)),
-            )
-    return b'%b%d,"o":%b}' % (head, rid, older_line(document_line(raw, doc)))

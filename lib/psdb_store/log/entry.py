@@ -4,7 +4,7 @@ There are seven formats. Format 1 has no `v` field, format 2 adds the detail tha
 need, and format 3 adds prepared transactions. Format 4 adds `command`, and is written by servers
 that gossip the cluster time on every request. Format 5 needs the exact form for fewer documents.
 Format 6 adds `count` and `batch`, and format 7 `images`.
-Older formats remain readable, and are written while a member of the set supports nothing newer.
+Only format 7 is written. The others remain readable, and their lines are never rewritten.
 
 After the checksum (see `lines` and `segments`) an entry has these fields, in this order:
 
@@ -54,7 +54,6 @@ from msgspec import DecodeError, Raw, Struct, json
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding.extjson import EXACT, from_json, raw_from_line
-from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import BYTES_PER_STEP, LARGE_BYTES, declare_pure, pace, paced
 from psdb_store.log.spans import Span
@@ -307,8 +306,6 @@ _session_json: Final = lru_cache(maxsize=1024)(SessionId.json_bytes)
 @cache
 def _kind_fields(format_: int, kind: str, by: str) -> bytes:
     """Encode the `v`, `kind` and `by` fields, which have few distinct combinations."""
-    if format_ == 1:
-        return b'"kind":"%b"' % kind.encode()
     return b'"v":%d,"kind":"%b"%b' % (
         format_,
         kind.encode(),
@@ -331,8 +328,7 @@ def entry_fields(
 ) -> list[bytes]:
     """Encode all fields before `previous`, which the journal adds. `effects` is comma-separated.
 
-    The result is in parts, so that long effects are not copied. Raises UnsupportedFormat (12) for a
-    session id that format 1 cannot represent.
+    The result is in parts, so that long effects are not copied.
     """
     kind_fields = _kind_fields(format_, kind, by)
     head = (
@@ -342,11 +338,6 @@ def entry_fields(
     )
     if session is None:
         return [head, effects, b"]"]
-    if format_ == 1 and not session.lsid.is_plain:
-        raise MongoError(
-            Code.UNSUPPORTED_FORMAT,
-            "a replica set member runs an older version that does not support this kind of session",
-        )
     commit_time = session.commit_time
     tail = b'],"lsid":%b,"txnNumber":%d,"statements":%b%b' % (
         _session_json(session.lsid),

@@ -20,7 +20,6 @@ Optional fields record the member's standing in its replica set:
 | `delaySecs` | the `secondaryDelaySecs` of a member that has finished its initial sync |
 | `defaultHosts` | its addresses that were derived from the machine's name, and so follow it |
 | `ownIndexes` | the index changes that it made as a standalone; see `psdb_store.own_indexes` |
-| `upgradedMembers` | the ids of the other members that are known to tolerate such changes |
 """
 
 from __future__ import annotations
@@ -46,10 +45,8 @@ OPLOG_BYTES: Final = "oplogBytes"
 DELAY: Final = "delaySecs"
 DEFAULT_HOSTS: Final = "defaultHosts"
 OWN_INDEXES: Final = "ownIndexes"
-UPGRADED_MEMBERS: Final = "upgradedMembers"
 _MARKS: Final = (
     INCARNATION, SUPERSEDED_BY, LEFT_AT, WITNESS, OPLOG_BYTES, DELAY, DEFAULT_HOSTS, OWN_INDEXES,
-    UPGRADED_MEMBERS,
 )  # fmt: skip
 _FIELDS: Final = ("id", "term", "vote", LOG_END, LOCAL_LOG_END, *_MARKS)
 

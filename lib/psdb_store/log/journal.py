@@ -111,6 +111,7 @@ class Journal:
         self._pending: list[bytes] = []
         self._pending_first = 0
         self._is_held = self.is_being_copied = self.had_single_writer = False
+        self._ending: Segment | None = None  # a segment that takes no further batch
         self._last_writer = self._writes_without_wait = 0
         self.is_sole_copy = options.alone
         self._scheduled = False
@@ -321,7 +322,7 @@ class Journal:
         """Return a function that writes a batch, in a new segment if the last one is full."""
         segment, options = self.segments[-1], self.options
         self._before_write = segment, segment.size, segment.format
-        is_full = segment.size >= self._segment_bytes
+        is_full = segment.size >= self._segment_bytes or segment is self._ending
         if is_full or segment.format < FORMAT:
             format_ = max(segment.format, entry_format(lines[0]))
             is_used = segment.before.index < self.durable.index
@@ -584,6 +585,11 @@ class Journal:
         """Total size of all segments."""
         return sum(segment.size for segment in self.segments)
 
+    @property
+    def _is_starting_segment(self) -> bool:
+        """Whether the last segment is not durable yet, so that the log ends in the one before."""
+        return self._writing is not None and self._before_write[0] is not self.segments[-1]
+
     def recent(self, after: int, up_to: int) -> list[bytes] | None:
         """Return the lines with indexes in (after, up_to] if they are cached, otherwise None."""
         first = self.end.index + 1 - len(self.unsealed) - len(self._recent)
@@ -616,6 +622,19 @@ class Journal:
         """
         await self._reader.verify_chain(self.durable.index)
 
+    async def end_segment(self) -> None:
+        """Continue in a new segment, so that `trim` can remove the current one.
+
+        A busy journal does that with its next batch.
+        """
+        self._ending = segment = self.segments[-1]
+        is_idle = self._writing is None and self.end == self.durable  # also not during `truncate`
+        if is_idle and self.failure is None and segment.before.index < self.end.index:
+            self._before_write = segment, segment.size, segment.format
+            work = self._prepare_segment([], self.end.index, segment.format, renewed=False)
+            self._write(work, self.durable)
+            await self._write_done.wait()
+
     async def trim(
         self, checkpointed: int, needed_after: int, *, keeps_window: bool = True
     ) -> None:
@@ -634,6 +653,8 @@ class Journal:
         removed: list[Segment] = []
         while len(self.segments) > 1:
             oldest, following = self.segments[0], self.segments[1]
+            if following is self.segments[-1] and self._is_starting_segment:
+                break
             is_in_window = kept <= self.options.oplog_bytes or following.wall_ms > horizon_ms
             if following.before.index > bound or (is_in_window and keeps_window):
                 break

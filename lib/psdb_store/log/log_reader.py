@@ -86,9 +86,20 @@ class LogReader:
 
         return unpin
 
+    @property
+    def has_surplus(self) -> bool:
+        """Whether a checkpoint would let a witness remove entries that every member has."""
+        after, segments = self.witnessed_after, self._journal.segments
+        return after is not None and (
+            segments[-1].before.index < after
+            or (len(segments) > 1 and segments[1].before.index <= after)
+        )
+
     async def trim(self, checkpointed: int) -> None:
         """Remove the segments that are no longer needed after a checkpoint at `checkpointed`."""
         needed = min(self._pins.values(), default=self._journal.end.index)
         if self.witnessed_after is not None:
             needed = min(needed, self.witnessed_after)
+            if self._journal.segments[-1].before.index < needed:
+                await self._journal.end_segment()
         await self._journal.trim(checkpointed, needed, keeps_window=self.witnessed_after is None)

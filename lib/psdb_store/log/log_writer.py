@@ -20,7 +20,7 @@ from psdb_store.log.entry import LogEntry, SessionPart, entry_fields
 from psdb_store.log.journal import Journal
 from psdb_store.log.lines import LONG_LINE_BYTES, line_hash, seal_parts
 from psdb_store.log.sealing import LINK
-from psdb_store.log.segments import WITH_COMMANDS, WITH_SPANS, entry_commit, entry_format
+from psdb_store.log.segments import OLDEST_WRITTEN_FORMAT, entry_commit, entry_format, format_after
 from psdb_store.log.spans import BATCH_DELETES, BATCH_INSERTS, batch_size, span_fields
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, TailEntry
@@ -61,7 +61,7 @@ class LogWriter:
         term: int,
     ) -> None:
         self.term = term
-        self.entry_format = 1
+        self.entry_format = OLDEST_WRITTEN_FORMAT
         self.batches_inserts = True
         self.failure: MongoError | None = None
         self.refusal: MongoError | None = None
@@ -221,7 +221,8 @@ class LogWriter:
         self.clock.advance(timestamp_to_int(before.time) + len(before.effects))
         fields = entry_fields(
             before.index + 1, term, self.clock.next(), self._wall.now_ms(), entry_commit(last),
-            "config", _membership_effect({"membership": membership}), None, "", entry_format(last),
+            "config", _membership_effect({"membership": membership}), None, "",
+            format_after(entry_format(last)),
         )  # fmt: skip
         if before.undecided:
             fields.append(_undecided_field(before.undecided))
@@ -254,9 +255,7 @@ class LogWriter:
         before = journal.end
         index = before.index + 1
         at, span = at or self.clock.next(), b""
-        if len(effects) > 1 and self.entry_format < WITH_SPANS:
-            self.clock.advance(at + len(effects) - 1)  # its oplog documents follow its time
-        elif len(effects) > 1 and batch:
+        if len(effects) > 1 and batch:
             at, span = at + (len(effects) - 1) // batch, span_fields(len(effects), batch)
         self.clock.advance(at)
         # Raft assigns the position of a set's first configuration, which therefore cannot wait.
@@ -283,8 +282,7 @@ class LogWriter:
         if command is not None and effects:
             command.has_entries = True
             command.has_documents |= kind == "write"
-            if self.entry_format >= WITH_COMMANDS:
-                fields.append(command.field(at))
+            fields.append(command.field(at))
         if is_deferred:
             entry = self._append_unsealed(fields, effects, wall_ms, at)
         else:

@@ -24,6 +24,10 @@ class _Timestamp(Struct, gc=False):
 class _Time(Struct, gc=False):
     stamp: _Timestamp = field(name="$timestamp")
 
+    @property
+    def number(self) -> int:
+        return self.stamp.t << 32 | self.stamp.i
+
 
 class EffectOutline(Struct, frozen=True, gc=False):
     """An effect without its documents. `by` is None unless it differs from that of the entry."""
@@ -45,12 +49,17 @@ class Outline(Struct, gc=False):
     by: str = ""
     count: int = 1
     batch: int = 1
+    oldest_undecided: _Time | None = field(name="undecided", default=None)
 
     @property
     def time(self) -> int:
         """The cluster time, as an integer."""
-        stamp = self.cluster_time.stamp
-        return stamp.t << 32 | stamp.i
+        return self.cluster_time.number
+
+    @property
+    def undecided(self) -> int:
+        """See `LogEntry.undecided`."""
+        return 0 if self.oldest_undecided is None else self.oldest_undecided.number
 
 
 decode_outline: Final = json.Decoder(Outline).decode

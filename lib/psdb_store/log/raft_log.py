@@ -20,7 +20,7 @@ from psdb_store.files.damage import Damage
 from psdb_store.log.history import position_at
 from psdb_store.log.journal import Journal
 from psdb_store.log.log_writer import LogWriter
-from psdb_store.log.segments import FORMAT, entry_format, entry_term
+from psdb_store.log.segments import FORMAT, entry_format, entry_term, format_after
 from psdb_store.state_machine import StateMachine
 
 _LOAD_ENTRIES: Final = 4096
@@ -204,7 +204,7 @@ class RaftLog:
         """
         self._enter(term)
         # The members may have agreed on the format already in the log, so never downgrade.
-        self._writer.entry_format = FORMAT if self._alone else self.log_format()
+        self._writer.entry_format = FORMAT if self._alone else format_after(self.log_format())
         self._writer.advance_to_next_second()
         index = self._writer.append_noop()
         self._note_term()
@@ -216,7 +216,7 @@ class RaftLog:
         `entries` is the entry format that all members support. The term must already be durable.
         """
         self._enter(term)
-        self._writer.entry_format = entries
+        self._writer.entry_format = format_after(entries)
         index = self._writer.append_membership(membership)
         self._note_term()
         return index

@@ -77,7 +77,7 @@ class RetryImages(Struct, frozen=True):
         parts = [result[4:-1]]
         if old is not None and BEFORE in self.versions:
             parts += b"\x03before\0", old.raw
-        else:  # the field identifies the result of a `findAndModify`, also to an older shard
+        else:  # the field identifies the result of a `findAndModify`
             parts.append(b"\x0abefore\0")
         if new is not None and (AFTER in self.versions or old is None):
             parts += b"\x03after\0", new.raw

@@ -30,20 +30,14 @@ from psdb_store.log.lines import HASH_ZERO, PREFIX_BYTES, has_valid_checksum, li
 
 FORMAT: Final = 7
 """The newest entry format; `entry` describes the differences."""
-WITH_PREPARED: Final = 3
-"""The first entry format that supports prepared transactions."""
+OLDEST_WRITTEN_FORMAT: Final = 7
+"""The format in which an older log continues. Every accepted peer reads it."""
 WITH_CAUSAL_TIMES: Final = 4
 """The first entry format whose time is later than that of its causes in other replica sets."""
-WITH_MEMBER_KINDS: Final = 4
-"""The first entry format whose configurations may have arbiters, delays and horizons."""
 WITH_COMMANDS: Final = 4
 """The first entry format that has the field `command`."""
-WITH_DOLLAR_NAMES: Final = 5
-"""The first entry format whose plain documents may have `$` names, NaN and infinity."""
 WITH_SPANS: Final = 6
 """The first entry format whose effects have timestamps of their own; see `spans`."""
-WITH_RETRY_IMAGES: Final = 7
-"""The first entry format that has the field `images`; see `retry_images`."""
 NAME: Final = re.compile(r"\d{16}\.jsonl")
 ONLY_PADDING: Final = "the file ends in padding"
 
@@ -175,6 +169,11 @@ def entry_format(line: bytes) -> int:
     """Return the format of an entry line. Format 1 has no `v` field."""
     kind = line.index(b'"kind":', _INDEX_AT)
     return int(line[kind - 2 : kind - 1]) if line.startswith(b'"v":', kind - 6) else 1
+
+
+def format_after(last_format: int) -> int:
+    """Return the format in which a log continues, until its members agree on a newer one."""
+    return max(last_format, OLDEST_WRITTEN_FORMAT)
 
 
 def is_membership(line: bytes) -> bool:

@@ -18,7 +18,7 @@ from psdb_store.pages.store import Page, PageStore
 PAGE_RECORDS: Final = 1024
 _PAGE_OVERHEAD_BYTES: Final = 256
 
-Source: TypeAlias = Callable[[DerivedFileError], Iterator[tuple[list[int], list[int]]]]
+DirectoryRebuilder: TypeAlias = Callable[[DerivedFileError], Iterator[tuple[list[int], list[int]]]]
 """Yields the record ids and the entries of the file's lines, after the given error."""
 
 
@@ -53,7 +53,7 @@ class Directory:
     ) -> None:
         self.store = store
         self.pages = pages or {}
-        self.source: Source | None = None
+        self.source: DirectoryRebuilder | None = None
         self._numbers = sorted(self.pages)
 
     def page_out(self, store: PageStore) -> None:

@@ -39,7 +39,7 @@ _CHANGES_AHEAD_MAX: Final = 2
 _LENGTH: Final = struct.Struct("<h")
 """Precedes the entry of a pending change. It is negative for a removal."""
 
-Source: TypeAlias = Callable[[DerivedFileError], Iterable[list[bytes]]]
+TreeRebuilder: TypeAlias = Callable[[DerivedFileError], Iterable[list[bytes]]]
 """Computes a tree's entries from the documents, in batches, after the given error."""
 
 
@@ -84,7 +84,7 @@ def _apply_pending(block: BTree, pending: bytes, at: int) -> None:
 class PagedTree:
     """A sorted set of byte strings, with the interface of `BTree`."""
 
-    def __init__(self, store: PageStore, source: Source, content: Outline | BTree) -> None:
+    def __init__(self, store: PageStore, source: TreeRebuilder, content: Outline | BTree) -> None:
         """Initialize from stored pages, or take over the leaves of a tree in memory."""
         self._store, self._source = store, source
         if isinstance(content, BTree):

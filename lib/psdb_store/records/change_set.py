@@ -72,7 +72,7 @@ class ChangeSet:
         pattern = writer.shard_key(c)  # possibly a new object each time
         shard_key = None if pattern is None else list(pattern.spec.items())
         extent = c.is_capped and (c.count, c.data_size_bytes, c.scan(None, 1, reverse=True))
-        return shard_key, c.options, c.log_insert, writer.entry_format == 1, extent
+        return shard_key, c.options, c.log_insert, extent
 
     @property
     def is_current(self) -> bool:

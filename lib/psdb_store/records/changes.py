@@ -18,7 +18,6 @@ from __future__ import annotations
 from itertools import chain, groupby, repeat
 from typing import TYPE_CHECKING, Final
 
-from psdb_base.encoding.extjson import older_line
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pace, paced, pausable
@@ -27,7 +26,6 @@ from psdb_query.bounds.ranges import PREFIX_END
 from psdb_store.indexes.index import Index, duplicate_key_error, indexed_fields
 from psdb_store.indexes.maintenance import IndexChange
 from psdb_store.log import effects
-from psdb_store.log.segments import WITH_DOLLAR_NAMES
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, ReversibleEffects
 from psdb_store.records.record import NOT_PLAIN, Record, pieces_of
@@ -38,6 +36,8 @@ if TYPE_CHECKING:
     from psdb_store.log.log_writer import LogWriter
 
 STEPS_PER_ROW: Final = 10
+_STORED_BEFORE: Final = (None, "migration", "renameCollection")
+"""The origins of writes whose documents are not new, and so are exempt from new restrictions."""
 
 
 class UnfitIndexError(MongoError):
@@ -95,9 +95,8 @@ class Changes:
             rows.rids = list(range(first, self._next_rid))
             if self._is_large:
                 c.next_rid = self._next_rid
-        is_format_1 = writer is not None and writer.entry_format == 1
         if rows.fields is not None:
-            logs_whole = is_format_1 or (c.keeps_pre_images and writer is not None)
+            logs_whole = c.keeps_pre_images and writer is not None
             rows.decode(None if logs_whole else key_fields(self.indexes, rows, self._shard_key))
         id_keys: list[bytes] = []
         if is_insert:
@@ -116,9 +115,7 @@ class Changes:
         self._parts.append((rows, id_keys))
         if writer is None:
             return []
-        if writer.entry_format < WITH_DOLLAR_NAMES:
-            rows.lines = list(map(older_line, rows.lines))
-        logged = effects.encode(rows, self._shard_key, by, is_format_1=is_format_1)
+        logged = effects.encode(rows, self._shard_key, by)
         return logged + self._evict(rows) if c.is_capped and is_insert else logged
 
     def _check_records(self, rows: Rows, id_keys: list[bytes], by: str) -> None:
@@ -160,7 +157,7 @@ class Changes:
             if (change := self._entries.get(index)) is None:
                 change = self._entries[index] = IndexChange(index)
             try:
-                change.note_versions(rids, old_docs, docs, by is not None and by != "migration")
+                change.note_versions(rids, old_docs, docs, by not in _STORED_BEFORE)
             except MongoError as error:
                 if by is not None or is_interruption(error):
                     raise

@@ -29,6 +29,7 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.memory_budget import MemoryBudget
 from psdb_base.scheduling.scheduler import Release, awaited
+from psdb_query.stored_definitions import upgraded
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import IdIndex, Index
@@ -70,6 +71,7 @@ class Collection:
     Attributes:
         uuid: A subtype 4 binary. It changes if the collection is dropped and recreated.
         options: The options given to `create` and `collMod`.
+        view_pipeline: A view's stages, in today's notation. All its readers share them.
         is_ordinary: Whether no option changes how documents are compared, ordered or evicted.
         keeps_pre_images: Whether the log records the pre-image of each update and delete.
         search_indexes: The definitions of its search indexes, as `{revision, indexes}`, or None.
@@ -188,6 +190,7 @@ class Collection:
         options, self.search_indexes = split_options(stored)
         self.options = options
         self.is_view = "viewOn" in options
+        self.view_pipeline: list[Any] = upgraded(options.get("pipeline", []))
         self.has_validator = bool(options.get("validator"))
         self.is_ordinary = _ORDINARY_OPTIONS.issuperset(options)
         # Only its content identifies a measurement to a reader of the log: `_id` is not unique.

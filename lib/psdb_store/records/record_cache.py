@@ -169,6 +169,9 @@ class RecordCache:
     def close(self) -> None:
         """Close all files and break the reference cycles between them and their records."""
         self.budget.close()
+        # The collector cannot see through a record, so a callback would keep its owner forever.
+        self.on_superseded, self.on_blocks_lost = int, lambda _path, _reason: None
+        self.uses_blocks, self.damage.on_found = bool, lambda: None
         for cached_file in self._cached_files.values():
             cached_file.close()
         for path in list(self._files):

@@ -24,7 +24,6 @@ from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable, uninterr
 from psdb_base.scheduling.scheduler import Release, awaited
 from psdb_store.log.entry import SessionPart
 from psdb_store.log.log_writer import LogWriter
-from psdb_store.log.segments import WITH_PREPARED
 from psdb_store.records.change_set import ATTEMPTS_MAX, ChangeSet
 from psdb_store.records.changes import key_fields
 from psdb_store.records.collection import Collection
@@ -115,7 +114,6 @@ class Transaction(RowWriter):
         self.steps: list[Rows] = []
         self._times: list[int] = []  # when each row was staged
         self.made: dict[str, Collection] = {}
-        self._in_catalog: dict[Collection, Collection] = {}
         self._states: dict[Collection, StagedCollection] = {}
         self._next_rid = FIRST_TEMPORARY_RID
         self.has_large_steps = False
@@ -255,7 +253,7 @@ class Transaction(RowWriter):
 
     def _needed_keys(self, c: Collection) -> object:
         """Return the keys that a commit takes from an old version, or None if it logs it whole."""
-        if c.keeps_pre_images or self._writer.entry_format == 1:
+        if c.keeps_pre_images:
             return None
         pattern = self._writer.shard_key(c)
         return () if pattern is None else pattern.names, indexes_of_stubs(c.secondary)
@@ -316,14 +314,7 @@ class Transaction(RowWriter):
     # -- commit, prepare and abort ---------------------------------------------------------------
 
     async def commit_with_collections(self, by: str, lsid: SessionId, txn_number: int) -> int:
-        """Commit a transaction that created collections, as a single log entry.
-
-        If a member of the replica set does not support such entries, each collection is first
-        created by an entry of its own.
-        """
-        if self._writer.entry_format < WITH_PREPARED:
-            await self._add_collections_to_catalog()
-            return self.commit(by, lsid, txn_number)
+        """Commit a transaction that created collections, as a single log entry."""
         await self._compute_writes()
         async with self._creator.catalog_lock:
             self.check()
@@ -334,18 +325,6 @@ class Transaction(RowWriter):
                 return index
             finally:
                 self.end()
-
-    async def _add_collections_to_catalog(self) -> None:
-        """Add the created collections to the catalog. Only the commit may follow."""
-        try:
-            in_catalog = await self._creator.add_to_catalog(list(self.made.values()))
-            if not self.is_open:
-                await self._creator.rollback(list(in_catalog.values()))
-            self.check()
-        except BaseException:
-            self.end()
-            raise
-        self._in_catalog = in_catalog
 
     @property
     def is_large(self) -> bool:
@@ -372,9 +351,8 @@ class Transaction(RowWriter):
         final: dict[int, int] = {}
         for step in self.steps:
             self.check()
-            c = self._in_catalog.get(step.collection, step.collection)
             rids = list(map(final.get, step.rids, step.rids)) if final else step.rids
-            yield (rows := replace(step, collection=c, rids=rids))
+            yield (rows := replace(step, rids=rids))
             if not step.olds:
                 final.update(zip(step.rids, rows.rids, strict=True))
 
@@ -419,19 +397,8 @@ class Transaction(RowWriter):
         """Log the staged writes in a `prepare` entry, leaving the outcome to the coordinator.
 
         This object ends whether or not that succeeds.
-
-        Raises:
-            MongoError: OperationNotSupportedInTransaction (263) if a member of the replica set does
-                not support such entries.
         """
         self.check()
-        if self._writer.entry_format < WITH_PREPARED:
-            self.end()
-            raise MongoError(
-                Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION,
-                "a member of a shard's replica set runs an older version that does not support "
-                "cross-shard transactions",
-            )
         try:
             self._check_names()
             writes = self._writes()
@@ -486,7 +453,7 @@ class Transaction(RowWriter):
         # Free the staged data: the session refers to this object until its next transaction.
         if self._commit_writes > _SMALL_STEPS or self.has_large_steps:
             release_later([self._states, self.steps, self._computed, self._intermediate])
-        self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
+        self._states, self.steps, self.made = {}, [], {}
         self._times, self._computed, self.overtaken = [], None, {}
         self._intermediate, self._stubbed = IntermediateVersions(), {}
         if self.quota is not None:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 
 async def listen(
     handler: Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]], _path: str
-) -> str:
+) -> tuple[asyncio.Server, str]:
     """Listen on a free port. The address contains a secret that each client sends first."""
     secret = secrets.token_hex(16)
 
@@ -21,7 +21,7 @@ async def listen(
                 await handler(reader, writer)
 
     server = await asyncio.start_server(authenticate, "127.0.0.1", 0)
-    return f"{server.sockets[0].getsockname()[1]}:{secret}"
+    return server, f"{server.sockets[0].getsockname()[1]}:{secret}"
 
 
 def connect(address: str) -> socket.socket:

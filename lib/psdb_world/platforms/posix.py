@@ -8,9 +8,9 @@ import os
 import resource
 import select
 import signal
-import socket
 import sys
 from collections.abc import Awaitable, Callable
+from socket import AF_UNIX, socket  # bound now, before a user's test replaces it
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.limits import CONNECTIONS_MAX
@@ -139,7 +139,7 @@ def _running_loop() -> asyncio.AbstractEventLoop:
     return asyncio.get_running_loop()
 
 
-async def wait_for_data(sock: socket.socket) -> None:
+async def wait_for_data(sock: socket) -> None:
     """Wait until a socket is readable or closed, without consuming its data."""
     loop = _running_loop()
     ready: asyncio.Future[None] = loop.create_future()
@@ -156,10 +156,14 @@ _SOCKET_PATH_BYTES_MAX: Final = 103
 
 async def listen_privately(
     handler: Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]], path: str
-) -> str:
-    """Accept connections from this user only, and return the address for `connect_privately`.
+) -> tuple[asyncio.Server, str]:
+    """Accept connections from this user only.
 
-    `path` is an unused name in a private directory.
+    Args:
+        path: An unused name in a private directory.
+
+    Returns:
+        The server, which uvloop closes once it is collected, and its `connect_privately` address.
     """
     import asyncio
 
@@ -167,16 +171,15 @@ async def listen_privately(
         from psdb_world.platforms import loopback
 
         return await loopback.listen(handler, path)
-    await asyncio.start_unix_server(handler, path)
-    return path
+    return await asyncio.start_unix_server(handler, path), path
 
 
-def connect_privately(address: str) -> socket.socket:
+def connect_privately(address: str) -> socket:
     if not address.startswith("/"):
         from psdb_world.platforms import loopback
 
         return loopback.connect(address)
-    connection = socket.socket(socket.AF_UNIX)
+    connection = socket(AF_UNIX)
     try:
         connection.connect(address)
     except OSError:

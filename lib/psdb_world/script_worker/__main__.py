@@ -10,6 +10,7 @@ The parent process enforces timeouts by killing this one. Memory limits are enfo
 
 from __future__ import annotations
 
+import decimal
 import hashlib
 import os
 import sys
@@ -22,8 +23,9 @@ sys.path.append(sys.argv[2])  # the directory in which the server found QuickJS
 
 import quickjs
 
-STACK_BYTES: Final = 2 * 1024 * 1024
-THREAD_STACK_BYTES: Final = 16 * 1024 * 1024
+STACK_BYTES: Final = 88 * 1024 * 1024
+"""Room for the 51,000 nested calls that MongoDB allows. Only the pages in use take memory."""
+THREAD_STACK_BYTES: Final = STACK_BYTES + 8 * 1024 * 1024
 SYSTEM_BYTES: Final = 512 * 1024 * 1024
 PARENT_CHECK_SECONDS: Final = 1.0
 
@@ -33,7 +35,7 @@ def _limit_process(heap_bytes: int) -> None:
         import resource
     except ImportError:
         return
-    size = heap_bytes * 2 + SYSTEM_BYTES
+    size = heap_bytes * 2 + THREAD_STACK_BYTES + SYSTEM_BYTES
     for name, value in (("RLIMIT_CORE", 0), ("RLIMIT_AS", size), ("RLIMIT_FSIZE", 0)):
         try:
             resource.setrlimit(getattr(resource, name), (value, value))
@@ -53,12 +55,19 @@ def _md5(text: str) -> str:
     return digest.hexdigest()
 
 
+def _decimal(text: str) -> str:
+    """Return the standard spelling of the nearest Decimal128."""
+    context = decimal.Context(prec=34, Emin=-6143, Emax=6144, clamp=1, traps=[])
+    return str(context.create_decimal(text))
+
+
 def _make_dispatcher(prelude: str, heap_bytes: int) -> Any:
     context = quickjs.Context()
     context.set_memory_limit(heap_bytes)
     context.set_max_stack_size(STACK_BYTES)
     context.add_callable("__sleep", lambda milliseconds: time.sleep(max(milliseconds, 0) / 1000))
     context.add_callable("__md5", _md5)
+    context.add_callable("__decimal", _decimal)
     return context.eval(prelude)
 
 
@@ -95,16 +104,21 @@ def _serve(heap_bytes: int) -> None:
         sink.flush()
 
 
+def _serve_until_closed(heap_bytes: int) -> None:
+    try:
+        _serve(heap_bytes)
+    except (EOFError, BrokenPipeError):
+        os._exit(0)
+
+
 def _main() -> None:
     heap_bytes = int(sys.argv[1])
     _limit_process(heap_bytes)
-    parent = os.getppid()
-    threading.Thread(target=_exit_with_parent, args=(parent,), daemon=True).start()
-    threading.stack_size(THREAD_STACK_BYTES)
-    try:
-        _serve(heap_bytes)
-    except (EOFError, BrokenPipeError, KeyboardInterrupt):
-        os._exit(0)
+    threading.Thread(target=_exit_with_parent, args=(os.getppid(),), daemon=True).start()
+    threading.stack_size(THREAD_STACK_BYTES)  # that of the main thread cannot be chosen
+    thread = threading.Thread(target=_serve_until_closed, args=(heap_bytes,))
+    thread.start()
+    thread.join()
 
 
 _main()

@@ -15,9 +15,10 @@
 (function () {
   "use strict";
   const global = globalThis;
-  const sleepFor = global.__sleep, md5Of = global.__md5;
+  const sleepFor = global.__sleep, md5Of = global.__md5, decimalOf = global.__decimal;
   delete global.__sleep;
   delete global.__md5;
+  delete global.__decimal;
   const DEPTH_MAX = 150;
   const REQUEST_MS = 100;
   const { parse, stringify } = JSON;
@@ -27,8 +28,10 @@
   const isString = (value) => typeof value === "string";
   const hasOwn = Object.prototype.hasOwnProperty;
   const ints = new WeakMap();
-  const define = (name, value) =>
-    Object.defineProperty(global, name, { value, writable: true, configurable: true });
+  // Adds a property that `Object.keys` and `for ... in` omit.
+  const extend = (object, name, value) =>
+    Object.defineProperty(object, name, { value, writable: true, configurable: true });
+  const define = (name, value) => extend(global, name, value);
 
   // The built-in functions fail with MongoDB's codes. A script cannot choose the code of an error.
   const BAD_VALUE = 2, INVALID_UUID = 207, INVALID_OBJECT_ID = 10448, TOO_DEEP = 17279;
@@ -98,7 +101,7 @@
     }
     if (typeof text !== "string" || !/^[0-9a-fA-F]{24}$/.test(text))
       fail("invalid object id: length", INVALID_OBJECT_ID);
-    this.str = text.toLowerCase();
+    extend(this, "str", text.toLowerCase());
   }
   ObjectId.prototype.toString = function () { return 'ObjectId("' + this.str + '")'; };
   ObjectId.prototype.valueOf = function () { return this.str; };
@@ -125,10 +128,10 @@
     if (BigInt.asIntN(64, exact) !== exact)
       throw new Error("number out of range of a NumberLong");
     Object.defineProperty(this, "exact", { value: exact });
-    this.floatApprox = Number(exact);
+    extend(this, "floatApprox", Number(exact));
     if (!Number.isSafeInteger(this.floatApprox)) {
-      this.top = Number(exact >> 32n);
-      this.bottom = Number(BigInt.asUintN(32, exact));
+      extend(this, "top", Number(exact >> 32n));
+      extend(this, "bottom", Number(BigInt.asUintN(32, exact)));
     }
   }
   NumberLong.prototype.toNumber = NumberLong.prototype.valueOf = function () {
@@ -153,12 +156,17 @@
 
   function NumberDecimal(value) {
     if (!(this instanceof NumberDecimal)) return new NumberDecimal(value);
+    if (value instanceof NumberInt) value = String(value.exact);
+    if (Object.is(value, -0)) value = "-0";
+    if (typeof value === "number" && value !== 0) value = value.toPrecision(15);
     Object.defineProperty(this, "exact", { value: value === undefined ? "0" : String(
       value instanceof NumberDecimal || value instanceof NumberLong ? value.exact : value) });
     if (!/^[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?$|^[-+]?inf(inity)?$|^nan$/i.test(this.exact))
       throw new Error("Input is not a valid Decimal128 value.");
   }
-  NumberDecimal.prototype.toString = function () { return 'NumberDecimal("' + this.exact + '")'; };
+  NumberDecimal.prototype.toString = function () {
+    return 'NumberDecimal("' + decimalOf(this.exact) + '")';
+  };
 
   function Timestamp(...parts) {
     if (!(this instanceof Timestamp)) return new Timestamp(...parts);
@@ -181,8 +189,8 @@
     if (!isString(text)) fail("BinData data must be a String");
     const bytes = fromBase64(text);
     Object.defineProperty(this, "bytes", { value: bytes });
-    this.type = subtype;
-    this.len = bytes.length;
+    extend(this, "type", subtype);
+    extend(this, "len", bytes.length);
   }
   BinData.prototype.length = function () { return this.len; };
   BinData.prototype.subtype = function () { return this.type; };
@@ -245,16 +253,29 @@
     this.id = id;
   }
 
-  function Bound(name) {
+  function Bound(name, key) {
     const type = function () {
       return this instanceof type ? this : instance;
     };
-    type.prototype.toString = type.prototype.tojson = () => name;
+    type.prototype.toString = () => "[object " + name + "]";
+    type.prototype.tojson = () => '{ "' + key + '" : 1 }';
+    extend(type.prototype, "toJSON", () => ({ [key]: 1 }));
     const instance = new type();
     return [type, instance];
   }
-  const [MinKeyType, minKey] = Bound('{ "$minKey" : 1 }');
-  const [MaxKeyType, maxKey] = Bound('{ "$maxKey" : 1 }');
+  const [MinKeyType, minKey] = Bound("MinKey", "$minKey");
+  const [MaxKeyType, maxKey] = Bound("MaxKey", "$maxKey");
+
+  // `JSON.stringify` gives the legacy form of Extended JSON.
+  for (const [type, convert] of [
+    [BinData, (v) => ({ $binary: v.base64(), $type: String(v.type).padStart(2, "0") })],
+    [NumberDecimal, (v) => ({ $numberDecimal: decimalOf(v.exact) })],
+    [NumberInt, (v) => v.exact],
+    [NumberLong, (v) => ({ $numberLong: String(v.exact) })],
+    [ObjectId, (v) => ({ $oid: v.str })],
+    [RegExp, (v) => ({ $regex: v.source, $options: v.flags })],
+    [Timestamp, (v) => ({ $timestamp: { t: v.t, i: v.i } })],
+  ]) extend(type.prototype, "toJSON", function () { return convert(this); });
 
   function ISODate(text) {
     if (text === undefined) return new Date();
@@ -284,14 +305,14 @@
       case "function": return String(value);
       case "symbol": return String(value);
     }
-    if (value instanceof Date) return "ISODate(" + stringify(value.toISOString()) + ")";
+    if (value instanceof Date) return "ISODate(" + stringify(value).replace(".000Z", "Z") + ")";
+    if (value instanceof MinKeyType || value instanceof MaxKeyType) return value.tojson();
     if (value instanceof RegExp) return String(value);
     if (isArray(value)) {
       return value.length === 0 ? "[ ]"
         : "[ " + value.map((one) => tojson(one, "", true, (depth || 0) + 1)).join(", ") + " ]";
     }
-    for (const type of [ObjectId, NumberLong, NumberInt, NumberDecimal, Timestamp, BinData, DBRef,
-      MinKeyType, MaxKeyType])
+    for (const type of [ObjectId, NumberLong, NumberInt, NumberDecimal, Timestamp, BinData, DBRef])
       if (value instanceof type) return value.toString();
     const fields = Object.keys(value).map(
       (name) => stringify(name) + " : " + tojson(value[name], "", true, (depth || 0) + 1));
@@ -328,8 +349,6 @@
     isNumber: (value) => typeof value === "number" || value instanceof NumberLong,
   })) define(name, value);
 
-  const extend = (prototype, name, value) =>
-    Object.defineProperty(prototype, name, { value, writable: true, configurable: true });
   extend(Array, "contains", (array, value) => array.some((one) => one == value));
   extend(Array, "unique", (array) => [...new Set(array)]);
   extend(Array, "sum", (array) => array.length === 0 ? null : array.reduce((a, b) => a + b));

@@ -62,9 +62,9 @@ class Standby:
     """The server's handle on its standby process. Raises OSError if that cannot start."""
 
     def __init__(self, stall_seconds_max: float) -> None:
-        program = worker_program(_PROGRAM)
         self._control, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with theirs:
+        with theirs, contextlib.ExitStack() as files:
+            program = files.enter_context(worker_program(_PROGRAM))
             self._process = subprocess.Popen(  # noqa: S603 -- our own program
                 [sys.executable, "-I", "-S", program, str(os.getpid()), str(stall_seconds_max)],
                 stdin=theirs.fileno(),
@@ -73,6 +73,7 @@ class Standby:
                 cwd="/",
                 env=system.minimal_environment(),
             )
+            self._files = files.pop_all()  # the process has yet to read them
         self._control.setblocking(False)
 
     def pulse(self) -> None:
@@ -98,3 +99,4 @@ class Standby:
         self._control.close()
         self._process.kill()
         self._process.wait()
+        self._files.close()

@@ -13,7 +13,7 @@ from pymongo.collection import Collection
 from pymongo.database import Database
 from pymongo.errors import InvalidName
 
-from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.errors import HOW_TO_WRITE, BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb.tools.notation import NotationError, parse
 from psdb.tools.transfer.raw_documents import RAW_OPTIONS
@@ -181,7 +181,7 @@ def query_of(session: Session, request: Document, *, writes: bool = False) -> Qu
     if query.writes and not session.may_write:
         raise BadRequestError(
             "$out and $merge are not allowed: this dashboard is read-only for pipelines; "
-            "start it with --allowWrites"
+            f"{HOW_TO_WRITE}"
         )
     if query.writes and not writes:
         raise BadRequestError("$out and $merge run only when you press Run on the Documents tab")

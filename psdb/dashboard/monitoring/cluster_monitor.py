@@ -355,7 +355,7 @@ class ClusterMonitor:
                 try:
                     is_wanted = self._has_router() and self._has_viewer()
                     self._health = client.admin.command("psdbHealth") if is_wanted else {}
-                except PyMongoError:  # the routers are down, or of an earlier release
+                except PyMongoError:  # the routers are down
                     self._health = {}
 
     def _read_balance(self) -> None:

@@ -39,6 +39,7 @@ MONITORING_COMMANDS: Final = frozenset(
         "replSetUpdatePosition",
         "saslContinue",
         "saslStart",
+        "psdbBalancerStatus",
         "serverStatus",
         "shardDrainingStatus",
         "usersInfo",

@@ -252,7 +252,7 @@ class ServerMonitor:
         except OperationFailure as error:
             if error.code in _NOT_ALLOWED or self._log_name == "global":
                 raise
-            self._log_name = "global"  # MongoDB, or an earlier version of PSDB
+            self._log_name = "global"  # MongoDB has no log of slow queries
             return
         new_lines = takewhile(lambda line: line != self._last_line, reversed(lines))
         slow_lines = [line for line in new_lines if _SLOW_QUERY_ID in line]

@@ -5,6 +5,7 @@ const TOKEN_KEY = "psdb-edit-token";
 export const UPLOAD_BYTES_MAX = 256 * 2 ** 20;
 
 export class LoginRequired extends Error {}
+export class TokenRequired extends Error {}
 
 /** The current user, and whether they may edit data. */
 export const session = {mayEdit: false, user: undefined};
@@ -16,7 +17,8 @@ async function post(path, body, contentType, signal) {
   const headers = {"Content-Type": contentType, "X-Edit-Token": localStorage.getItem(TOKEN_KEY) || ""};
   const response = await fetch(`/api/${path}`, {method: "POST", headers, body, signal});
   if (response.ok) return response;
-  const {error} = await response.json().catch(() => ({error: `HTTP ${response.status} ${response.statusText}`}));
+  const {error, needsToken} = await response.json().catch(() => ({error: `HTTP ${response.status} ${response.statusText}`}));
+  if (needsToken) throw new TokenRequired(error);
   throw response.status === 401 ? new LoginRequired(error) : new Error(error);
 }
 

@@ -1,7 +1,7 @@
 // Entry point of the page: routing, polling of the cluster state, and the login form.
 
 import {AccountsView} from "./admin/accounts.js";
-import {callApi, LoginRequired, session, storeEditToken} from "./api.js";
+import {callApi, LoginRequired, session, storeEditToken, TokenRequired} from "./api.js";
 import {ClusterView} from "./cluster.js";
 import {DataView} from "./data.js";
 import {h} from "./dom.js";
@@ -31,6 +31,7 @@ async function navigate() {
       updateSession(await callApi("session"));
     } catch (error) {
       failed(error);
+      if (error instanceof TokenRequired) return;
     }
   }
   if (!document.getElementById("login")) route();
@@ -68,6 +69,15 @@ function failed(error) {
   // Logging out reloads the page, which would discard what the user has typed into the form.
   if (isLoggingOut) return;
   if (error instanceof LoginRequired && !document.getElementById("login")) showLogin();
+  if (error instanceof TokenRequired && !document.getElementById("private")) showPrivate();
+}
+
+function showPrivate() {
+  readOnly.hidden = true;
+  setHealth("", "");
+  session.mayEdit = false;
+  main.replaceChildren(h("section", {id: "private", class: "card"}, h("h1", {}, "This dashboard is private"),
+    h("p", {}, "Open the editing URL that PSDB printed at startup. Its token changes at every start.")));
 }
 
 function showLogin() {
@@ -140,7 +150,8 @@ async function poll() {
         await new Promise((done) => { loggedIn = done; });
         after = 0;
       } else {
-        setHealth("bad", "Cannot reach the dashboard server");
+        if (error instanceof TokenRequired) failed(error);
+        else setHealth("bad", "Cannot reach the dashboard server");
         await pause(1000);
       }
     }

@@ -14,7 +14,7 @@ export function runningOperations(operations, mayWrite) {
     h("td", {class: "wide"}, row.app || row.client),
     h("td", {}, h("button", {
       disabled: !mayWrite || row.killed,
-      title: mayWrite ? "" : "To stop operations, start the dashboard with --allowWrites (psdb up: --dashboardWrites)",
+      title: mayWrite ? "" : "To stop operations, start the dashboard with --allowWrites (psdb up: --dashboardWrites), and open the editing URL",
       onclick: (event) => stop(event.target, row),
     }, row.killed ? "Stopping" : "Stop"))));
   return [h("h2", {}, "Running operations"), table(["Duration", "Collection", "Command", "Client", ""], rows, "No operations are running.")];

@@ -92,9 +92,12 @@ Object.defineProperty(globalThis, "__shell", {
   value: {
     has: (name) => Object.hasOwn(globalThis, name),
     constructorOf: (value) => (value === Promise ? promises.Promise : value),
+    defers: promises.defers,
+    identity: (value) => value,
     instrumented: (code) => (typeof code === "string" ? host.call("instrument", { code }) : code),
     scope: bareNameScope(),
     searched,
+    slept: promises.slept,
     task: (callee, parts) => promises.runTask(() => callee(...parts)),
     tested,
     testedOwner,
@@ -120,7 +123,10 @@ Object.defineProperty(globalThis, "__shell", {
       const cursor = name === "it" && output.unfinishedCursor();
       if (cursor) return this.value(cursor);
       promises.catchUp();
-      if (host.call("run_shell_command", { name, text })) isStale = true;
+      const wasStale = isStale;
+      isStale = true; // if the call throws
+      const is_in_file = Boolean(running.path);
+      isStale = host.call("run_shell_command", { name, text, is_in_file }) || wasStale;
       return undefined;
     },
   },

@@ -5,7 +5,6 @@ const { inspect, toText } = require("inspect");
 const { expectingRefusals, tested } = require("refusals");
 
 const PAGE_DOCUMENTS = 20;
-const MORE_RESULTS = "Type `it` for more, or add .toArray() for all";
 
 // For some results, the values that a piped script prints instead, one on each line.
 const jsonLines = new WeakMap();
@@ -29,14 +28,14 @@ function nextPage(cursor) {
 }
 
 function inspectCursor(cursor) {
-  const page = nextPage(cursor);
+  const page = host.call("is_interactive") ? nextPage(cursor) : Array.from(cursor);
   return (page.length ? inspect(page) : "") + (unfinishedCursor ? '\nType "it" for more' : "");
 }
 
 function showJsonLines(value) {
   if (value instanceof require("cursor").Cursor) {
-    host.call("write_json", { values: nextPage(value), is_indented: value._isPretty });
-    if (unfinishedCursor) host.call("notify", { text: MORE_RESULTS });
+    do host.call("write_json", { values: nextPage(value), is_indented: value._isPretty });
+    while (unfinishedCursor);
   } else if (typeof value === "function" || typeof value?._inspect === "function") {
     print(value);
   } else {

@@ -4,12 +4,18 @@
 // Each therefore calls `catchUp` first. Otherwise `copy(); sleep(500); db.c.drop()` would drop the
 // collection before an asynchronous `copy` has continued, or after it has failed.
 //
+// A job, such as the rest of an async function after an `await`, cannot be set aside for another.
+// In an async function, `instrumentation.py` therefore lets a job await its `sleep`. Elsewhere, the
+// `sleep` of a job runs the other jobs on top of it.
+//
 // The binding of QuickJS does not report unhandled rejections. The shell therefore watches each
 // promise from its creation: by the constructor, by `then`, by an async generator, or by the call
 // of an async function, which `instrumentation.py` makes a task.
 
 const host = require("host");
+const { unsupported } = require("refusals");
 
+const NESTED_SLEEPS_MAX = 100; // thousands of sleeping jobs would overflow the stack
 const TOP_LEVEL = { promise: 0, rejection: 0 };
 const { then } = Promise.prototype;
 const timers = new Set();
@@ -17,7 +23,9 @@ const rejections = [];
 const handled = new WeakSet();
 let promiseCount = 0;
 let taskStart = TOP_LEVEL;
-let isInJob = false;
+let job = null; // the running job: its `taskStart`, and how many milliseconds it has slept
+const nestedSleeps = []; // the duration of each `sleep` that has jobs on top of it
+let sleepResult;
 
 // `await` and `then` both read this property, which is the only sign that a promise has a handler.
 // They need the built-in constructor. For a script, `instrumentation.py` substitutes the proxy.
@@ -53,14 +61,13 @@ function runTask(task) {
   }
 }
 
-// A job or a timer is not interrupted by others, because thousands of them could nest.
-function runJob(job = native.runJob) {
-  const wasInJob = isInJob;
-  isInJob = true;
+function runJob(run = native.runJob) {
+  const outer = job;
+  job = { taskStart, slept: 0 };
   try {
-    return job();
+    return run();
   } finally {
-    isInJob = wasInJob;
+    job = outer;
   }
 }
 
@@ -100,7 +107,9 @@ function step(deadline = Infinity, checksRejections = true) {
       rejections.push(rejection);
     }
     const [timer] = [...timers].sort((a, b) => a.due - b.due);
-    if (!timer || timer.due > deadline) return false;
+    // Outside a job, a function that sleeps is waited for, so that no later step overtakes it.
+    const isSleeping = !job && [...timers].some((one) => one.isSleep);
+    if (!timer || (timer.due > deadline && !isSleeping)) return false;
     timers.delete(timer);
     sleepUntil(timer.due);
     runJob(timer.run);
@@ -118,14 +127,42 @@ const sleepUntil = (time) => host.call("sleep", { milliseconds: time - Date.now(
 function catchUp(deadline) {
   const checksRejections = deadline !== undefined || taskStart === TOP_LEVEL;
   deadline ??= Date.now();
-  while (!isInJob && step(deadline, checksRejections));
+  while (!job && step(deadline, checksRejections));
 }
 
 exports.sleep = (milliseconds) => {
-  const deadline = Date.now() + (Number(milliseconds) || 0);
-  catchUp(deadline);
+  const duration = Number(milliseconds) || 0;
+  const deadline = Date.now() + duration;
+  if (job) sleepInJob(duration, deadline);
+  else catchUp(deadline);
   sleepUntil(deadline);
 };
+
+function sleepInJob(duration, deadline) {
+  job.slept += duration;
+  // The job below this one should wake first, but cannot continue until this one has ended.
+  if (job.slept > nestedSleeps.at(-1)) {
+    throw unsupported("overlapping calls of sleep outside the bodies of async functions");
+  }
+  if (nestedSleeps.length === NESTED_SLEEPS_MAX) return;
+  nestedSleeps.push(duration);
+  try {
+    while (step(deadline));
+  } finally {
+    nestedSleeps.pop();
+  }
+}
+
+// Return a function that calls `callee`, and says whether the caller must await `slept()`. A
+// script can have a `sleep` of its own, and a function that has not yet awaited can simply block.
+exports.defers = (callee) => (...parts) => {
+  const isDeferred = callee === exports.sleep && job?.taskStart === taskStart;
+  sleepResult = isDeferred
+    ? new Promise((wake) => (exports.setTimeout(wake, Number(parts[0]) || 0).isSleep = true))
+    : callee(...parts);
+  return isDeferred;
+};
+exports.slept = () => sleepResult;
 
 // Wait for a promise, and return its result. Any other value is returned as it is.
 exports.settle = (value) => {

@@ -39,7 +39,7 @@ class PastChunkMap(ChunkMap):
 async def placement_at(routing: RoutingTable, ns: str, time: Timestamp) -> PastChunkMap | None:
     """Return a sharded collection's map at a time, or None if the catalog has forgotten it.
 
-    The catalog keeps a chunk's last few owners, and none from before a merge or a resharding.
+    The catalog keeps a chunk's recent owners, but none from before `mergeChunks` or a resharding.
     """
     db, _, name = ns.partition(".")
     current = await routing.find(db, name)

@@ -39,7 +39,7 @@ _LAST_MAPS_MAX: Final = 1000
 """Chunk maps are large, so few are kept. Without a previous map, a refresh loads all chunks."""
 
 
-class Target:
+class ShardTarget:
     """The placement of an unsharded collection.
 
     Attributes:
@@ -70,12 +70,12 @@ class Target:
         self.exists = exists
 
 
-P = TypeVar("P", bound=Target | ChunkMap)
+P = TypeVar("P", bound=ShardTarget | ChunkMap)
 
 
-def on_primary_shard(placement: Target | ChunkMap) -> TypeGuard[Target]:
+def on_primary_shard(placement: ShardTarget | ChunkMap) -> TypeGuard[ShardTarget]:
     """Return whether a collection is untracked and so lives on its database's primary shard."""
-    return isinstance(placement, Target) and placement.moved is None
+    return isinstance(placement, ShardTarget) and placement.moved is None
 
 
 def _lacks_database(reply: Document) -> bool:
@@ -89,7 +89,7 @@ def _used(db: str, name: str, placement: P) -> P:
     return placement
 
 
-def _version_of(placement: Target | ChunkMap) -> object:
+def _version_of(placement: ShardTarget | ChunkMap) -> object:
     if isinstance(placement, ChunkMap):
         return placement.row["timestamp"], placement.version
     return placement.routed and placement.routed.document
@@ -137,12 +137,12 @@ class RoutingTable:
         self.latest_moves: dict[str, str] = {}
         self.config = config
         self._channels = Connectors(connect, clock)
-        self._config_target = Target("config", config.channel, None)
+        self._config_target = ShardTarget("config", config.channel, None)
         self._shards: dict[str, tuple[str, Shard]] = {}
         self._shards_reply: Document = {}
         self._departed: set[Shard] = set()
-        self._databases: dict[str, Target] = {}
-        self._known: dict[str, Target | ChunkMap] = {}
+        self._databases: dict[str, ShardTarget] = {}
+        self._known: dict[str, ShardTarget | ChunkMap] = {}
         self.sharded_views: dict[str, bool] = {}
         self.pipelines = PreparedParts()
         self._last_maps: dict[str, ChunkMap] = {}
@@ -309,17 +309,17 @@ class RoutingTable:
 
     # -- databases and collections -------------------------------------------------------------
 
-    def known(self, db: str, name: str) -> Target | ChunkMap | None:
+    def known(self, db: str, name: str) -> ShardTarget | ChunkMap | None:
         """Return a collection's cached placement, or None if it is not cached."""
         if db in CONFIG_DATABASES:
             return self._config_target
         ns = f"{db}.{name}"
-        placement: Target | ChunkMap | None = past_placement(ns) or self._known.get(ns)
+        placement: ShardTarget | ChunkMap | None = past_placement(ns) or self._known.get(ns)
         if placement is not None:
             note_use(db, name, placement)
         return placement
 
-    async def find(self, db: str, name: str, *, create: bool = False) -> Target | ChunkMap:
+    async def find(self, db: str, name: str, *, create: bool = False) -> ShardTarget | ChunkMap:
         """Return a collection's placement, or the database's primary shard if `name` is empty.
 
         A missing database is created if `create` is set. Otherwise any reachable shard is returned,
@@ -333,7 +333,7 @@ class RoutingTable:
             return await self.primary_target(db, create=create)
         return _used(db, name, await self._load(db, name, create=create))
 
-    async def has_changed(self, db: str, name: str, placement: Target | ChunkMap) -> bool:
+    async def has_changed(self, db: str, name: str, placement: ShardTarget | ChunkMap) -> bool:
         """Reload a placement and compare it. Without the config servers, the cached one stands."""
         try:
             latest = await self._load(db, name, create=False, is_verified=False)
@@ -345,7 +345,7 @@ class RoutingTable:
 
     async def _load(
         self, db: str, name: str, *, create: bool, is_verified: bool = True
-    ) -> Target | ChunkMap:
+    ) -> ShardTarget | ChunkMap:
         """Read and cache a placement. `is_verified` means that a shard will check its version."""
         ns = f"{db}.{name}"
         old = self._last_maps.get(ns)
@@ -365,7 +365,7 @@ class RoutingTable:
             await self.shard(shard)
         if row.get("unsplittable"):
             (shard,) = found.owners
-            target = Target(shard, await self.shard(shard), found.routed(shard), moved=found)
+            target = ShardTarget(shard, await self.shard(shard), found.routed(shard), moved=found)
             self._known[ns] = target
             return target
         self._known[ns] = found
@@ -386,7 +386,9 @@ class RoutingTable:
                 self._last_maps[ns] = found
         return found
 
-    async def find_latest(self, db: str, name: str, *, create: bool = False) -> Target | ChunkMap:
+    async def find_latest(
+        self, db: str, name: str, *, create: bool = False
+    ) -> ShardTarget | ChunkMap:
         """Reload a placement, for a decision that no shard's version check would correct."""
         if db in CONFIG_DATABASES or not name:
             return await self.find(db, name, create=create)
@@ -417,7 +419,7 @@ class RoutingTable:
             if known.routed.database != row["version"]:
                 self.forget(db)
 
-    async def primary_target(self, db: str, *, create: bool) -> Target:
+    async def primary_target(self, db: str, *, create: bool) -> ShardTarget:
         """Return a database's primary shard."""
         if db in CONFIG_DATABASES:
             return self._config_target
@@ -428,24 +430,24 @@ class RoutingTable:
         reply = await self._fetch_routing(db, "", None, is_verified=True)
         return _used(db, "", await self._primary_of(db, reply["database"], create=create))
 
-    async def _primary_of(self, db: str, row: Document | None, *, create: bool) -> Target:
+    async def _primary_of(self, db: str, row: Document | None, *, create: bool) -> ShardTarget:
         """Return the primary shard of a database, given its document in `config.databases`."""
         if row is None and create:
             command = {"_configsvrGetDatabase": 1, "database": db, "create": True}
             row = (await self.config.from_primary("admin", command))["database"]
         if row is None:
             name, channel = await self._any_shard()
-            return Target(name, channel, None, exists=False)
+            return ShardTarget(name, channel, None, exists=False)
         return await self._cache_primary(row)
 
-    async def _cache_primary(self, row: Document) -> Target:
+    async def _cache_primary(self, row: Document) -> ShardTarget:
         """Cache and return the primary shard named by a `config.databases` document."""
         channel = await self.shard(row["primary"])
         known = self._databases.get(row["_id"])
         if known is not None and known.routed and known.routed.database == row["version"]:
             if known.is_foreign:
                 return known  # keep its lease
-        target = Target(row["primary"], channel, RoutingMetadata(UNSHARDED, row["version"]))
+        target = ShardTarget(row["primary"], channel, RoutingMetadata(UNSHARDED, row["version"]))
         if row["primary"] in self.engines:
             target.channel = self._foreign(row, *self.engines[row["primary"]])
             target.is_foreign = True

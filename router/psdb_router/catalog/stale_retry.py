@@ -23,8 +23,6 @@ from psdb_server.dispatch.error_labels import PLACEMENT_CHANGED, SNAPSHOT_CODES
 
 T = TypeVar("T")
 ATTEMPTS_MAX: Final = 20
-_NO_FORMER_OWNER: Final = (Code.SHARD_NOT_FOUND, 40415)
-"""A chunk's former owner has been removed, or runs a release that does not know `$pastRanges`."""
 
 
 async def retry_on_stale(
@@ -50,8 +48,8 @@ async def retry_on_stale(
                 raise
             if routing.invalidate_for(error, ns):
                 past, refusal = {}, None
-            elif refusal is not None and error.code in _NO_FORMER_OWNER:
-                raise refusal from error
+            elif refusal is not None and error.code == Code.SHARD_NOT_FOUND:
+                raise refusal from error  # a former owner has been removed
             elif at is None or past or error.code not in SNAPSHOT_CODES:
                 raise
             elif (placement := await placement_at(routing, ns, at)) is None:

@@ -20,7 +20,7 @@ from psdb_query.describe import text_of
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
 from psdb_query.filters.filter import compile_filter
 from psdb_query.stages.model import Run
-from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.catalog.routing_table import RoutingTable, ShardTarget
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.foreign.change_streams import moved_error
 from psdb_router.pipelines.execution import RouterPorts, read_all
@@ -80,6 +80,12 @@ class MergedEvents:
         return min(map(_high_water_mark, self._streams), default="")
 
     @property
+    def _needs_resumed_event(self) -> bool:
+        """Whether the stream resumes inside a split event, which the stages must process again."""
+        after = self._pipeline.wanted.after
+        return after is not None and after.is_fragment
+
+    @property
     def _is_paused(self) -> bool:
         """Whether events are held back, because no config primary can confirm the shards.
 
@@ -105,7 +111,7 @@ class MergedEvents:
                 if self.must_pass:
                     await self._check_resumed(*taken[0])
             # Several shards can resend the resumed event, if each has logged a catalog change.
-            seen = "" if self._pipeline.splits else self._last_token
+            seen = "" if self._needs_resumed_event else self._last_token
             raws = [raw for token, raw in taken if token > seen]
             output = await self._apply_pipeline(raws)
             if self.resumed is not None and (output or self.exhausted):
@@ -181,7 +187,7 @@ class MergedEvents:
         """Look up the full documents if requested, and apply the client's pipeline stages."""
         pipeline = self._pipeline
         looks_up = pipeline.wanted.full_document == "updateLookup"
-        if pipeline.passes and not looks_up:
+        if pipeline.passes and not looks_up and not self._needs_resumed_event:
             return raws
         events = [bson_codec.decode(raw) for raw in raws]
         if looks_up:
@@ -192,6 +198,7 @@ class MergedEvents:
                 for event in events
             ]
         output = await pipeline.run(events, Run(self._ports, self._env))
+        pipeline.check_fragment(output)
         return [
             bson_codec.encode(event) for event in output if event["_id"]["_data"] > self._last_token
         ]
@@ -204,7 +211,7 @@ class MergedEvents:
         """
         ns, key = event["ns"], event["documentKey"]
         placement = await self._ports.routing.find(ns["db"], ns["coll"])
-        has_own_clock = isinstance(placement, Target) and placement.is_foreign
+        has_own_clock = isinstance(placement, ShardTarget) and placement.is_foreign
         after = None if has_own_clock else event["clusterTime"]
         batches = read_all(self._ports, ns["db"], ns["coll"], key, after=after)
         found = [document async for batch in batches for document in batch]

@@ -21,7 +21,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_router import snapshot_reads
 from psdb_router.catalog.attempts import has_past_placement, note_confirmed
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import REROUTE_CODES, Target
+from psdb_router.catalog.routing_table import REROUTE_CODES, ShardTarget
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.commands.routed import views
 from psdb_router.commands.routed.writes import (
@@ -149,7 +149,7 @@ async def _resolve_buckets(request: Request[Router], name: str) -> str:
     # No version check would keep a write from an ordinary collection that has replaced the series.
     placement = await (routing.find_latest if writes else routing.find)(request.db, series)
     is_series = isinstance(placement, ChunkMap) and "timeseriesFields" in placement.row
-    if isinstance(placement, Target) and (writes or placement.moved is not None):
+    if isinstance(placement, ShardTarget) and (writes or placement.moved is not None):
         listing = {"listCollections": 1, "filter": {"name": series, "type": "timeseries"}}
         reply = await placement.channel.command(request.db, listing)
         is_series = bool(reply["cursor"]["firstBatch"])
@@ -182,7 +182,7 @@ async def _route(request: Request[Router], route: Route, name: str) -> Any:
         try:
             reply = await _run_on(placement, request, route)
         finally:
-            if route.drops and type(placement) is Target:
+            if route.drops and type(placement) is ShardTarget:
                 routing.forget_dropped(f"{request.db}.{name}")
     if type(reply) is not bytes:
         return reply
@@ -201,9 +201,11 @@ async def _route(request: Request[Router], route: Route, name: str) -> Any:
     return reply
 
 
-def _run_on(placement: Target | ChunkMap, request: Request[Router], route: Route) -> Awaitable[Any]:
+def _run_on(
+    placement: ShardTarget | ChunkMap, request: Request[Router], route: Route
+) -> Awaitable[Any]:
     """Forward a command to its collection's only shard, or call the route's sharded handler."""
-    if isinstance(placement, Target):
+    if isinstance(placement, ShardTarget):
         if not placement.exists and request.op.transaction is not None:
             request.op.transaction.check_not_dropped(request.db)
         if not route.alters_metadata or placement.moved is None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.catalog.routing_table import RoutingTable, ShardTarget
 from psdb_router.fast_path.transactions import TransactionFastPath
 from psdb_router.targeting_metrics import TargetingMetrics
 from psdb_server.dispatch.templates import Answer, FastPath, RequestTemplate
@@ -28,7 +28,7 @@ class FastPathSelector:
         if template.name == "commitTransaction":
             return self._transactions.commit
         target = self._routing.known(template.db, template.target)
-        if type(target) is not Target or type(target.channel) is not LocalShard:
+        if type(target) is not ShardTarget or type(target.channel) is not LocalShard:
             return None
         shard = target.channel.node
         shard_path = None if shard is None else shard.open_fast_path(template, target.routed)
@@ -39,7 +39,7 @@ class FastPathSelector:
         return partial(self._counted, target, shard_path)
 
     def _counted(
-        self, target: Target, path: FastPath, template: RequestTemplate, connection: Connection
+        self, target: ShardTarget, path: FastPath, template: RequestTemplate, connection: Connection
     ) -> Answer:
         answer = path(template, connection)
         if answer is not None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from psdb_router.catalog.routing_table import Target
+from psdb_router.catalog.routing_table import ShardTarget
 from psdb_router.transactions.sessions import (
     Participant,
     RoutedTransaction,
@@ -35,7 +35,7 @@ class TransactionFastPath:
 
     def statement(
         self,
-        target: Target,
+        target: ShardTarget,
         shard_path: FastPath,
         template: RequestTemplate,
         connection: Connection,

@@ -15,12 +15,18 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
+from bson.int64 import Int64
+
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_router.config_servers import ConfigServers
 from psdb_router.foreign import translation
 from psdb_router.foreign.change_streams import truncate_batch
+from psdb_router.write_block import check_writable
+from psdb_server.auth.grants import AUDIT_FIELD, read_audit_field
+from psdb_server.declarations.model import Kind
+from psdb_server.declarations.table import declaration_of
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.error_labels import labeled
 from psdb_server.peers.messages import decoded
@@ -34,7 +40,6 @@ from psdb_world.ports import World
 
 _RENEW_SECONDS: Final = 0.2
 _BLOCKED_POLL_SECONDS: Final = 0.05
-_SESSIONS_MAX: Final = 100_000
 
 
 class ForeignChannel(StandaloneServer, ABC):
@@ -57,6 +62,8 @@ class ForeignChannel(StandaloneServer, ABC):
 
     async def forward(self, connection: Connection, message: Message) -> bytes:
         body = message.decoded or bson_codec.decode(message.body)
+        if message.grants is not None:  # they may bypass a write block
+            body = body | message.grants.audit_field()
         try:
             elements = await self.run(connection, body, message.sequences)
         except MongoError as error:
@@ -84,8 +91,6 @@ class ForeignDatabase(ForeignChannel):
         row: The database's document in `config.databases`.
         engine: The description of the engine's capabilities.
         channel: The channel to the engine.
-        last_writes: The last `txnNumber` that each session has sent to an engine without retryable
-            writes. All foreign databases of a router share it.
     """
 
     def __init__(
@@ -97,7 +102,6 @@ class ForeignDatabase(ForeignChannel):
         world: World,
         config: ConfigServers,
         reply_times: Callable[[], bytes],
-        last_writes: dict[bytes, int],
     ) -> None:
         super().__init__(reply_times, has_error_labels=engine["replicaSet"])
         self.name: str = row["_id"]
@@ -105,12 +109,13 @@ class ForeignDatabase(ForeignChannel):
         self.version: Document = row["version"]
         self.has_transactions: bool = engine["replicaSet"]
         self._config = config
-        self._last_writes = last_writes
+        self._random = world.random
         self._engine = engine
         self._channel = channel
         self._cursor_mask = world.random.below(2**62)
         self._now = world.clock.monotonic
         self._begin_until = self._end_until = float("-inf")
+        self._may_be_blocked = False
         self._ending_streams: set[int] = set()
         """The change stream cursors that have been read since the database moved away."""
 
@@ -131,7 +136,8 @@ class ForeignDatabase(ForeignChannel):
         if not only_reads(body):
 
             async def write() -> bytes:
-                self._reject_retry(body)
+                await self.check_write_block(body)
+                await self._reject_retry(body)
                 return await self.send(connection, body, sequences)
 
             return await write_under_leases([self], write)
@@ -171,21 +177,44 @@ class ForeignDatabase(ForeignChannel):
                         return events + replies.OK_ELEMENT
         raise MongoError(Code.QUERY_PLAN_KILLED, f"database {self.name} was moved or dropped")
 
-    def _reject_retry(self, body: Document) -> None:
-        """Raise IncompleteTransactionHistory (217) for a retry that the engine would repeat."""
-        if "txnNumber" not in body or "stmtIds" in body or self._engine["replicaSet"]:
+    async def check_write_block(self, body: Document) -> None:
+        """Raise UserWritesBlocked (371) for a blocked command. The caller holds the lease."""
+        command = declaration_of(body)
+        writes = command.kind in (Kind.WRITE, Kind.DDL) or command.stores_result(body)
+        if writes and self._may_be_blocked:  # the block may have been lifted since
+            grants = read_audit_field(body[AUDIT_FIELD]) if AUDIT_FIELD in body else None
+            await check_writable(self._config.from_primary, grants, [self.name])
+
+    async def _reject_retry(self, body: Document) -> None:
+        """Raise IncompleteTransactionHistory (217) for a retry that the engine would repeat.
+
+        A driver may send its retry to another router, so the config servers must remember the
+        attempt. Their session records do that: the router writes a random number there, as a
+        retryable write with the client's identifiers. A retry returns the first attempt's number.
+        """
+        if "txnNumber" not in body or self._engine["replicaSet"]:
             return
-        sent, session = self._last_writes, bytes(body["lsid"]["id"])
-        if sent.get(session, -1) >= body["txnNumber"]:
+        attempt = Int64(self._random.below(2**62))
+        claim = {
+            "findAndModify": "externalWrites",
+            "query": {"_id": self.shard},
+            "update": {"$set": {"attempt": attempt}},
+            "upsert": True,
+            "new": True,
+            "lsid": body["lsid"],
+            "txnNumber": body["txnNumber"],
+            "stmtId": (body.get("stmtIds") or [body.get("stmtId", 0)])[0],
+            "writeConcern": {"w": "majority"},
+        }
+        reply = await self._config.from_primary("config", claim)
+        if error := reply.get("writeConcernError"):
+            raise MongoError(error["code"], error["errmsg"])
+        if reply["value"]["attempt"] != attempt:
             raise MongoError(
                 Code.INCOMPLETE_TRANSACTION_HISTORY,
                 f"shard {self.shard} has no retryable writes: the first attempt at this "
                 "write may have taken effect",
             )
-        sent.pop(session, None)
-        sent[session] = body["txnNumber"]
-        if len(sent) > _SESSIONS_MAX:
-            del sent[next(iter(sent))]
 
     # The lease
 
@@ -220,6 +249,7 @@ class ForeignDatabase(ForeignChannel):
             "admin", {"_configsvrLease": self.name, "version": self.version, "begun": begun}
         )
         if reply["seconds"]:
+            self._may_be_blocked = reply.get("writesBlocked", False)
             self._end_until = max(self._end_until, requested_at + reply["seconds"])
             if not begun:  # leave the last write time to renew the lease
                 self._begin_until = requested_at + reply["seconds"] / 2

@@ -66,6 +66,7 @@ class ForeignTransaction(ForeignChannel):
                 body = {**body, "readConcern": {"level": "snapshot"}}
             for database in self.databases:
                 await database.confirm_placement()
+            await first.check_write_block(body)
             self._has_begun = True
             reply = await first.send(connection, body, sequences)
             for database in self.databases:

@@ -12,15 +12,7 @@ from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_server.dispatch.replies import close_body, document_elements
 
 _CLUSTER_FIELDS: Final = frozenset(
-    {
-        "$audit",
-        "$clusterTime",
-        "recoveryToken",
-        "runtimeConstants",
-        "stmtId",
-        "stmtIds",
-        ORIGINAL_SHAPE_HASH,
-    }
+    {"$audit", "$client", "$clusterTime", "recoveryToken", "runtimeConstants", ORIGINAL_SHAPE_HASH}
 )
 _ENGINE_FIELDS: Final = frozenset(
     {
@@ -41,6 +33,10 @@ def command_for(body: Document, engine: Document, mask: int) -> Document:
     command = {name: value for name, value in body.items() if name not in _CLUSTER_FIELDS}
     if not engine["replicaSet"]:
         command.pop("txnNumber", None)
+    # The parts of a `bulkWrite` share a `txnNumber`; only these fields distinguish a retry.
+    if "txnNumber" not in command or "autocommit" in command:
+        command.pop("stmtId", None)
+        command.pop("stmtIds", None)
     if "lsid" in command:
         command["lsid"] = {"id": command["lsid"]["id"]}
         if not engine["sessions"]:

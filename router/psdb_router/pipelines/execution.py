@@ -30,18 +30,19 @@ from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.fragments import ACCEPTS_FRAGMENTS
+from psdb_query.stages.joins.foreign_source import ForeignSource
 from psdb_query.stages.joins.subqueries import equals_any, may_serve
 from psdb_query.stages.model import Run, empty
 from psdb_query.stages.output_targets import MergeKey
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import Batch, ForeignSource, SpillFile
+from psdb_query.stages.ports import Batch, SpillFile
 from psdb_query.stages.scan_order import ScanOrder, most_frequent
 from psdb_query.stages.search_merge import ShardSearch
 from psdb_query.stages.statistics import Work
 from psdb_query.stages.table import STAGES
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache
-from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.catalog.routing_table import RoutingTable, ShardTarget
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
@@ -55,7 +56,7 @@ from psdb_router.pipelines.shard_batches import (
 )
 from psdb_router.pipelines.shard_joins import ShardJoin
 from psdb_router.reads.collection_options import options_of
-from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
+from psdb_router.reads.merged_cursors import ShardCursor, close_all, open_shard_cursors
 from psdb_router.snapshot_reads import subquery_time
 from psdb_router.writes.sharded_writes import ShardedWriter
 from psdb_server.arguments.namespaces import BUCKETS, series_name
@@ -348,7 +349,7 @@ class RouterForeign:
                 ports, placement, target_shards(query, placement, pipeline, body)
             )
             command = shard_command(body, split_for(placement, pipeline), None)
-            if isinstance(placement, Target) and placement.is_foreign:
+            if isinstance(placement, ShardTarget) and placement.is_foreign:
                 del command["fromRouter"]
             return await explained_orders(ports.passthrough, db, command, targets)
 
@@ -393,7 +394,7 @@ def _constant_filter(pipeline: Pipeline) -> Document:
     return {} if match is None or match.filter.dependencies.names else match.spec
 
 
-def _has_no_collation(placement: ChunkMap | Target) -> bool:
+def _has_no_collation(placement: ChunkMap | ShardTarget) -> bool:
     return isinstance(placement, ChunkMap) and not placement.collation
 
 
@@ -424,12 +425,12 @@ async def read_all(
         async for batch in _read_view(ports, db, name, error.extra["resolvedView"], spec, work):
             yield batch
         return
-    for stream in streams:
-        try:
+    try:
+        for stream in streams:
             async for batch in documents_of(stream, ports):
                 yield batch
-        finally:
-            await stream.close()
+    finally:
+        await close_all(streams)
 
 
 async def check_view_collations(ports: RouterPorts, pipeline: Pipeline) -> None:
@@ -467,7 +468,7 @@ def _retried(
 
 
 async def _targets(
-    ports: RouterPorts, placement: ChunkMap | Target, shards: list[str]
+    ports: RouterPorts, placement: ChunkMap | ShardTarget, shards: list[str]
 ) -> list[tuple[Shard, RoutingMetadata | None]]:
     if isinstance(placement, ChunkMap):
         return await ports.routing.endpoints(placement, shards)
@@ -476,7 +477,7 @@ async def _targets(
 
 async def _open_on(
     ports: RouterPorts,
-    placement: ChunkMap | Target,
+    placement: ChunkMap | ShardTarget,
     shards: list[str],
     db: str,
     command: Document,
@@ -565,16 +566,16 @@ class RoutedSource(BatchSource):
         return await super().fetch(op, count)
 
 
-def split_for(placement: ChunkMap | Target, compiled: Pipeline) -> SplitPipeline:
+def split_for(placement: ChunkMap | ShardTarget, compiled: Pipeline) -> SplitPipeline:
     return split_pipeline(
         compiled, placement.pattern.names if isinstance(placement, ChunkMap) else ()
     )
 
 
 def target_shards(
-    query: QueryContext, placement: ChunkMap | Target, compiled: Pipeline, body: Document
+    query: QueryContext, placement: ChunkMap | ShardTarget, compiled: Pipeline, body: Document
 ) -> list[str]:
-    if isinstance(placement, Target):
+    if isinstance(placement, ShardTarget):
         return [placement.shard]
     source = compiled.source_stage
     if source is not None:
@@ -586,7 +587,7 @@ def target_shards(
 async def open_pipeline(
     ports: RouterPorts,
     body: Document,
-    placement: ChunkMap | Target,
+    placement: ChunkMap | ShardTarget,
     shards: list[str],
     split: SplitPipeline,
     run: Run,
@@ -639,8 +640,7 @@ async def _repays_columns(streams: list[ShardCursor]) -> bool:
     try:
         return any(stream.cursor_id for stream in streams) and has_numpy()
     except BaseException:
-        for stream in streams:
-            await stream.close()
+        await close_all(streams)
         raise
 
 
@@ -680,5 +680,4 @@ async def _closing(
         async for batch in merged:
             yield batch
     finally:
-        for stream in streams:
-            await stream.close()
+        await close_all(streams)

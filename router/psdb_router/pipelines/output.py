@@ -19,9 +19,9 @@ from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarg
 from psdb_query.stages.ports import Batch
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache, list_indexes, rename_tracked
-from psdb_router.catalog.routing_table import RoutingTable, Target
-from psdb_router.catalog.write_block import check_writable
+from psdb_router.catalog.routing_table import RoutingTable, ShardTarget
 from psdb_router.passthrough import Passthrough
+from psdb_router.write_block import check_writable
 from psdb_router.writes.sharded_writes import ShardedWriter, WriteBatch
 from psdb_router.writes.statements import Result, Write
 from psdb_server.arguments.namespaces import OUT_PREFIX
@@ -61,7 +61,7 @@ class PipelineOutput:
         self._was_unsharded = True
         return None
 
-    async def _unsharded(self, target: OutTarget, *, create: bool) -> Target:
+    async def _unsharded(self, target: OutTarget, *, create: bool) -> ShardTarget:
         placement = await self._routing.find_latest(
             target.database, target.collection, create=create
         )
@@ -113,12 +113,17 @@ class PipelineOutput:
                 await _run_step(current, db, {"drop": name})
             raise
 
-    async def _check_writable(self, primary: Target, db: str) -> None:
+    async def _check_writable(self, primary: ShardTarget, db: str) -> None:
         if not primary.is_foreign:
             await check_writable(primary.channel.command, self._passthrough.op.grants, [db])
 
     async def _replace(
-        self, primary: Target, placement: Target, source: str, target: OutTarget, before: Document
+        self,
+        primary: ShardTarget,
+        placement: ShardTarget,
+        source: str,
+        target: OutTarget,
+        before: Document,
     ) -> None:
         """Rename a collection over the target, unless that has lost the definition `before`."""
         ns = f"{target.database}.{target.collection}"
@@ -241,7 +246,7 @@ class PipelineOutput:
         return merge_update_error(min(errors, key=itemgetter(0))[1]) if errors else None
 
 
-async def _run_step(shard: Target, db: str, command: Document) -> None:
+async def _run_step(shard: ShardTarget, db: str, command: Document) -> None:
     """Run a command on a temporary collection, which a write block must not leave behind."""
     marked = command if shard.is_foreign else exempt_from_write_block(command)
     check_write_concern(await shard.channel.command(db, marked))

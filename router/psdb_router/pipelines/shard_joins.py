@@ -31,27 +31,25 @@ from psdb_query.pipeline_split import SplitPipeline, split_join
 from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.fragments import ACCEPTS_FRAGMENTS
 from psdb_query.stages.grouping.group import GroupStage
+from psdb_query.stages.joins.foreign_source import ForeignSource
 from psdb_query.stages.joins.hash_join import local_values
 from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.joins.subqueries import may_serve
 from psdb_query.stages.model import Run, close, rechunk
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import Batch, ForeignSource
-from psdb_query.stages.sources import NOT_AN_ARRAY
+from psdb_query.stages.ports import Batch
 from psdb_query.stages.statistics import Report
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache
-from psdb_router.catalog.routing_table import RoutingTable, Target, on_primary_shard
+from psdb_router.catalog.routing_table import RoutingTable, ShardTarget, on_primary_shard
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.shard_batches import BATCH_DOCUMENTS, documents_of, statistics_of
-from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
+from psdb_router.reads.merged_cursors import ShardCursor, close_all, open_shard_cursors
 
 _BLOCK_BYTES: Final = 128 * 1024
 _SENT_BYTES_MAX: Final = 2 * 1024 * 1024
 _SAMPLED_DOCUMENTS: Final = 100
 _MANY_MATCHES: Final = 8
-_DECLINED: Final = (Code.SHARD_NOT_FOUND, NOT_AN_ARRAY)
-"""A shard with an earlier version of PSDB does not accept an encoded block."""
 _VARIABLE: Final = "psdbJoinedBlock"
 """Holds a block, which the shard would otherwise parse as a part of the pipeline."""
 _ROUTER: Final = ""
@@ -145,7 +143,7 @@ class ShardJoin(Struct, frozen=True):
                     async for batch in documents_of(cursor, run.ports):
                         yield batch
                 finally:
-                    await cursor.close()
+                    await close_all([cursor])
         finally:
             await close(source)
 
@@ -209,7 +207,7 @@ class ShardJoin(Struct, frozen=True):
             return (await open_shard_cursors(passthrough, body["$db"], command, [target]))[0][0]
         except MongoError as error:
             ns = ".".join(self.partial.foreign[0])
-            if error.code in _DECLINED or self.ports.routing.invalidate_for(error, ns):
+            if error.code == Code.SHARD_NOT_FOUND or self.ports.routing.invalidate_for(error, ns):
                 return None
             raise
 
@@ -231,7 +229,7 @@ async def _chained(first: Block, rest: AsyncIterator[Block]) -> AsyncIterator[Bl
         yield block
 
 
-def _primary_shard(placements: dict[str, ChunkMap | Target]) -> dict[str, RoutingMetadata]:
+def _primary_shard(placements: dict[str, ChunkMap | ShardTarget]) -> dict[str, RoutingMetadata]:
     """Return the primary shard as the only target if it has all the collections, or else none."""
     shards, versions = set(), {}
     for ns, target in placements.items():

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from psdb_base.documents.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import Target
+from psdb_router.catalog.routing_table import ShardTarget
 
 
-async def with_default_collation(body: Document, placement: ChunkMap | Target) -> Document:
+async def with_default_collation(body: Document, placement: ChunkMap | ShardTarget) -> Document:
     """Add the default collation of its collection or view to an `aggregate` that has none."""
     name = body["aggregate"]
     if body.get("collation") or type(name) is not str:
@@ -16,7 +16,9 @@ async def with_default_collation(body: Document, placement: ChunkMap | Target) -
     return {**body, "collation": collation} if collation else body
 
 
-async def options_of(placement: ChunkMap | Target, db: str, name: str, body: Document) -> Document:
+async def options_of(
+    placement: ChunkMap | ShardTarget, db: str, name: str, body: Document
+) -> Document:
     if isinstance(placement, ChunkMap):
         return {"collation": placement.collation}
     # Only its shard knows the options of an unsharded collection.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
+from psdb_base.identifiers.addresses import split_address
 from psdb_base.limits import MONGODB_VERSION
 from psdb_server.arguments.numbers import sum_of, with_whole
 from psdb_server.peers.messages import STATEMENT_FIELDS
@@ -90,8 +91,8 @@ def _is_of_view(document: Document) -> bool:
 
 def server_info(host: str) -> Document:
     """Return the `serverInfo` of the router at `host:port`."""
-    name, _, port = host.rpartition(":")
-    return {"host": name, "port": int(port), "version": MONGODB_VERSION, "gitVersion": "psdb"}
+    name, port = split_address(host)
+    return {"host": name, "port": port, "version": MONGODB_VERSION, "gitVersion": "psdb"}
 
 
 def _all_plans(statistics: dict[str, Document]) -> Document:

@@ -132,8 +132,12 @@ class ShardCursor:
             self._received += len(batch)
             self.passthrough.examined += len(batch)
 
-    async def close(self) -> None:
-        """Kill the shard's cursor, which also ends an outstanding getMore."""
+    @property
+    def is_open(self) -> bool:
+        return bool(self.cursor_id) or self._next is not None
+
+    async def kill(self) -> None:
+        """Kill the shard's cursor, which also ends an outstanding getMore. See `close_all`."""
         cursor_id, self.cursor_id = self.cursor_id, 0
         if cursor_id:
             with suppress(MongoError):  # the shard times the cursor out
@@ -145,6 +149,16 @@ class ShardCursor:
             await asyncio.gather(request, return_exceptions=True)
             if self._next is request:
                 self._next = None
+
+
+async def close_all(cursors: list[ShardCursor]) -> None:
+    """Kill cursors in a task of its own, which outlives a slow shard and the request's deadline."""
+
+    async def kill_all() -> None:
+        await asyncio.gather(*(cursor.kill() for cursor in left))
+
+    if left := [cursor for cursor in cursors if cursor.is_open]:
+        await left[0].passthrough.housekeeping.release(kill_all())
 
 
 async def open_shard_cursors(
@@ -178,14 +192,12 @@ async def open_shard_cursors(
             request.cancel()
         bodies = bodies or [asyncio.CancelledError()]
         bodies += await asyncio.gather(*others, return_exceptions=True)
-        for stream in _streams(passthrough, db, command, targets, bodies)[0]:
-            await stream.close()
+        await close_all(_streams(passthrough, db, command, targets, bodies)[0])
         raise
     streams, errors = _streams(passthrough, db, command, targets, bodies)
     missing = [error for error in errors if allows_partial and _is_unreachable(error)]
     if len(missing) < len(errors):
-        for stream in streams:
-            await stream.close()
+        await close_all(streams)
         try:
             raise next(error for error in errors if error not in missing)
         finally:
@@ -252,7 +264,7 @@ def _streams(
 
 
 def _examined(body: bytes) -> int:
-    """Return the work that a reply reports. A small lookup or an older shard reports none."""
+    """Return the work that a reply reports. A small lookup reports none."""
     found = (value for name, _, value in bson_codec.fields(body) if name == EXAMINED)
     return int.from_bytes(next(found, b""), "little")
 
@@ -381,5 +393,4 @@ class MergedSource:
 
     async def close(self) -> None:
         self.exhausted = True
-        for stream in self._streams:
-            await stream.close()
+        await close_all(self._streams)

@@ -37,7 +37,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata, original_uuid
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap, ChunkRange
 from psdb_router.catalog.older_targeting import shards_of_single_write
-from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.catalog.routing_table import RoutingTable, ShardTarget
 from psdb_router.catalog.stale_retry import confirm_placements, retry_on_stale
 from psdb_router.passthrough import Passthrough
 from psdb_router.writes.document_moves import (
@@ -178,10 +178,14 @@ class WriteBatch:
 
     @pausable
     async def _run_next(
-        self, placement: ChunkMap | Target, pending: deque[Write]
+        self, placement: ChunkMap | ShardTarget, pending: deque[Write]
     ) -> tuple[int, list[Write], MongoError | None]:
         """Run the next statements; return their count, those to retry, and any stale error."""
-        if pending[0].remaining is not None and isinstance(placement, Target) and placement.moved:
+        if (
+            pending[0].remaining is not None
+            and isinstance(placement, ShardTarget)
+            and placement.moved
+        ):
             placement = placement.moved  # the collection was unsharded during a multi-write
         if not self._has_ids and pending[0].kind == "insert":
             self._add_ids(placement, pending)
@@ -218,9 +222,9 @@ class WriteBatch:
         return taken, again, stale
 
     @pausable
-    def _add_ids(self, placement: ChunkMap | Target, inserts: deque[Write]) -> None:
+    def _add_ids(self, placement: ChunkMap | ShardTarget, inserts: deque[Write]) -> None:
         """Generate the missing `_id` values, if they decide which shard a document belongs on."""
-        if isinstance(placement, Target) or "_id" not in placement.pattern.names:
+        if isinstance(placement, ShardTarget) or "_id" not in placement.pattern.names:
             return
         for write in inserts:
             if "_id" not in write.document:
@@ -231,14 +235,14 @@ class WriteBatch:
 
     @pausable
     def _plan_inserts(
-        self, placement: ChunkMap | Target, pending: deque[Write]
+        self, placement: ChunkMap | ShardTarget, pending: deque[Write]
     ) -> dict[str, list[Write]]:
         """Divide the next unordered inserts among the shards, computing their keys together.
 
         The result is empty for other statements, and if a key is invalid.
         """
         planned: dict[str, list[Write]] = {}
-        if self.ordered or pending[0].kind != "insert" or isinstance(placement, Target):
+        if self.ordered or pending[0].kind != "insert" or isinstance(placement, ShardTarget):
             return planned
         for writes in chunks(list(_next_round(pending))):
             try:
@@ -252,11 +256,11 @@ class WriteBatch:
         return planned
 
     @pausable
-    def _shards(self, placement: ChunkMap | Target, write: Write) -> list[str]:
+    def _shards(self, placement: ChunkMap | ShardTarget, write: Write) -> list[str]:
         """Return the shards that a statement targets."""
         if write.remaining is not None:
             self._follow_resharding(placement, write)
-        if isinstance(placement, Target):
+        if isinstance(placement, ShardTarget):
             return [placement.shard]
         pattern = placement.pattern
         if write.kind == "insert":
@@ -290,13 +294,13 @@ class WriteBatch:
             shards = shards_of_single_write(write.kind, write.document, placement, shards, context)
         return placement.owners if write.document.get("upsert") and shards[1:] else shards
 
-    def _follow_resharding(self, placement: ChunkMap | Target, write: Write) -> None:
+    def _follow_resharding(self, placement: ChunkMap | ShardTarget, write: Write) -> None:
         """Carry a multi-write's remaining ranges over a resharding.
 
         Raises QueryPlanKilled (175) if the collection has been replaced by a different one. A
         transaction gets WriteConflict (112), so that drivers run it again.
         """
-        current = placement.moved if isinstance(placement, Target) else placement
+        current = placement.moved if isinstance(placement, ShardTarget) else placement
         if current is None or original_uuid(current.row) != original_uuid(write.collection):
             in_transaction = self.passthrough.op.transaction is not None
             code = Code.WRITE_CONFLICT if in_transaction else Code.QUERY_PLAN_KILLED
@@ -327,7 +331,7 @@ class WriteBatch:
 
     async def _batch(
         self,
-        placement: ChunkMap | Target,
+        placement: ChunkMap | ShardTarget,
         shard: str,
         writes: list[Write],
         routed: RoutingMetadata | None = None,
@@ -348,7 +352,7 @@ class WriteBatch:
 
     async def _send(
         self,
-        placement: ChunkMap | Target,
+        placement: ChunkMap | ShardTarget,
         shard: str,
         writes: list[Write],
         routed: RoutingMetadata | None,
@@ -431,7 +435,7 @@ class WriteBatch:
     # -- several shards --------------------------------------------------------------------------
 
     async def _run_single(
-        self, placement: ChunkMap | Target, write: Write, shards: list[str]
+        self, placement: ChunkMap | ShardTarget, write: Write, shards: list[str]
     ) -> MongoError | None:
         """Run a statement that cannot join a batch; return the error if it must be retried."""
         try:

@@ -17,6 +17,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
 from psdb_base.identifiers.namespaces import LOCAL
 from psdb_query.stages.transactions import check_in_transaction
+from psdb_server.auth.client_login import LOGINS
 from psdb_server.auth.grants import Access
 from psdb_server.declarations.model import Kind
 from psdb_server.declarations.table import WRITES, declared
@@ -87,7 +88,10 @@ class CollectionAccess:
         """Raise Unauthorized (13) unless the grants of the operation cover a collection.
 
         Authorization should have refused the command earlier, so this is logged as an error.
+        The passwords of other servers are withheld from every client, also on an open server.
         """
+        if name == LOGINS and db == "config":
+            raise MongoError(Code.UNAUTHORIZED, f"no client may use config.{LOGINS}")
         if op.grants is None or op.grants.covers(db, name, access):
             return
         ns = f"{db}.{name}"
@@ -183,8 +187,9 @@ class CollectionAccess:
         return None if found is None else self.latest(op, found.db, found.name)
 
     def of_database(self, op: Operation, db: str) -> list[Collection]:
+        """Return the collections that a client can open, given the privileges."""
         self.check_granted(op, db, "", Access.METADATA)
-        return self._storage.collections(db)
+        return [c for c in self._storage.collections(db) if (db, c.name) != ("config", LOGINS)]
 
     async def create(
         self,
@@ -298,12 +303,7 @@ class CollectionAccess:
 
 
 def _moved_data_code(op: Operation) -> Code:
-    """Return the error code for an operation whose snapshot predates a migration.
-
-    A router of release 0.6.0 would report MigrationConflict (272) as the error of one statement,
-    for which drivers do not retry the transaction.
-    """
+    """Return the error code for an operation whose snapshot predates a migration."""
     if op.name in WRITES and op.snapshot is not None and op.snapshot.reads_at_time:
-        if op.connection is None or not op.connection.is_older_server:
-            return Code.MIGRATION_CONFLICT
+        return Code.MIGRATION_CONFLICT
     return Code.SNAPSHOT_UNAVAILABLE

@@ -12,7 +12,6 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.stages.namespaces import foreign_names
-from psdb_query.stored_definitions import upgraded
 from psdb_server.arguments.namespaces import BUCKETS, check_new_collection_name, series_name
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_on_view
@@ -164,7 +163,7 @@ class LocalCatalog:
         for each in found:
             db, _, name = each.partition(".")
             if (view := self.readable(db, name)) is not None and view.is_view:
-                joined = foreign_names(upgraded(view.options.get("pipeline", [])), db)
+                joined = foreign_names(view.view_pipeline, db)
                 sources = map(".".join, [(db, view.options["viewOn"]), *joined])
                 found += [source for source in dict.fromkeys(sources) if source not in found]
         return found[1:]
@@ -189,7 +188,7 @@ class LocalCatalog:
             if current is None or not current.is_view:
                 return name, pipeline, collation
             name = current.options["viewOn"]
-            pipeline = [*upgraded(current.options.get("pipeline", [])), *pipeline]
+            pipeline = [*current.view_pipeline, *pipeline]
             if pipeline and "$collStats" in pipeline[0]:
                 return name, pipeline, collation  # it describes its source, even if that is a view
             current = self.readable(db, name)

@@ -263,8 +263,8 @@ def _kind_of(op: str, *, has_diff: bool) -> str:
 def _left_database(entry: LogEntry, rename: Change, place: int) -> list[Change]:
     """Split a rename to another database: the source sees a drop, and the target the rename.
 
-    A stream on the cluster sees both, so its drop needs a later token than the rename's. MongoDB
-    copies the documents, and so also shows their inserts.
+    A stream on the cluster sees both, so its drop needs a later token than the rename's. Only
+    releases up to 0.9.0 logged such a rename without copying the documents.
     """
     rename.databases = (None, rename.details["to"]["db"])
     in_source = Change(entry, rename.effect, place, "drop", ends=rename.ends[:1], uuid=rename.uuid)

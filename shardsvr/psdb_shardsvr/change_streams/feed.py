@@ -66,11 +66,12 @@ class ParsedEntry:
         is_mark: The entry may advance a stream's high-water mark even without an event.
         transaction: The id of the transaction that it prepares or decides, or else None.
         prepares: For a prepare entry, the stream scopes that the transaction affects.
+        undecided: The time of the oldest earlier prepare entry without a decision, or else 0.
     """
 
     __slots__ = (
         "_changes", "_entry", "_line", "headers", "index", "is_mark", "prepares",
-        "size", "span", "time", "transaction",
+        "size", "span", "time", "transaction", "undecided",
     )  # fmt: skip
 
     @pausable
@@ -84,7 +85,7 @@ class ParsedEntry:
             raise history_lost()
         self._changes: list[Change] | None = None
         self.index = index
-        self.time = outline.time
+        self.time, self.undecided = outline.time, outline.undecided
         self.span = Span(self.time, outline.count, outline.batch)
         self.is_mark = kind in ("abort", "commit", "noop") or _NOTE in line
         self.transaction: Any = None

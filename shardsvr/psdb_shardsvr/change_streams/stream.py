@@ -24,6 +24,7 @@ from psdb_shardsvr.catalog.settings import CHANGE_STREAM_OPTIONS, Settings
 from psdb_shardsvr.change_streams import images
 from psdb_shardsvr.change_streams.events import Change, watches
 from psdb_shardsvr.change_streams.feed import Feed, ParsedEntry
+from psdb_shardsvr.change_streams.start_times import start_time
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.engine import Engine
 from psdb_store.records.record import Record
@@ -85,11 +86,11 @@ class ChangeStreams:
 
         A stream that starts now waits for prepared transactions, so that a client that reads the
         collection next and misses a transaction's changes receives them as events. A router passes
-        a start time to the shards for the same purpose.
+        a start time to the shards for the same purpose. For a given time, see `start_times`.
 
         Raises ChangeStreamHistoryLost (286) if the log does not go back far enough.
         """
-        versions, feed = self.storage.engine.versions, self.feed
+        engine, feed = self.storage.engine, self.feed
         after = wanted.after
         if after is not None:
             index = await feed.index_before(after.time)
@@ -99,13 +100,14 @@ class ChangeStreams:
             # Process the split event again, to return its remaining fragments.
             returned_up_to = resume_tokens.fragment_token(after.data, after.fragment)
             return Start(index, after.data[:-2], returned_up_to, resumed)
-        index, start = versions.commit_index, versions.committed_at + 1
-        if wanted.start is not None:
-            start = wanted.start
-            index = await feed.index_before(start)
-        prepared = self.storage.engine.state.prepared
+        index = engine.commit_index
+        start = engine.versions.committed_at + 1 if wanted.start is None else wanted.start
+        prepared = engine.state.prepared
         if len(prepared) and (is_part or wanted.start is None):
             await op.wait(prepared.settled(wanted.scope or None, start))
+        if wanted.start is not None:
+            start = await start_time(engine, feed, wanted.scope, start)
+            index = await feed.index_before(start)
         mark = resume_tokens.high_water_mark(start)
         return Start(index, mark, mark)
 
@@ -187,7 +189,7 @@ class ChangeStreamSource:
         scanned = 0
         while not self._ready:
             if self._has_unbuilt:
-                await self._build_slice(op)
+                await self._build_slice(op, min(count or YIELD_DOCUMENTS, YIELD_DOCUMENTS))
                 continue
             if self.invalidated or scanned >= _SCANNED_MAX:
                 break
@@ -296,10 +298,13 @@ class ChangeStreamSource:
         return changes
 
     @pausable
-    async def _build_slice(self, op: Operation) -> None:
-        """Build the events of the next queued changes, so that a backlog is never built at once."""
+    async def _build_slice(self, op: Operation, limit: int) -> None:
+        """Build the events of up to `limit` queued changes.
+
+        Building an event can fail, which must not end the stream before the batch that needs it.
+        """
         wanted, queued = self._wanted, self._queued
-        count = min(len(queued), YIELD_DOCUMENTS)
+        count = min(len(queued), limit)
         if (
             queued
             and queued[0].data > self._returned_up_to
@@ -318,7 +323,7 @@ class ChangeStreamSource:
             record = self._look_up(change) if self._looks_up(change) else None
             looked_up_bytes += 0 if record is None else len(record.raw)
             events.append(self._shown(change, record))
-        if not queued and self._invalidation is not None:
+        if not queued and self._invalidation is not None and len(events) < limit:
             events.append(self._invalidation)
             self._invalidation = None
         await self._emit(events)
@@ -327,6 +332,8 @@ class ChangeStreamSource:
     @pausable
     async def _emit(self, events: list[Document]) -> None:
         output = await self._pipeline.run(events, Run(self._ports, self._env))
+        if not self._is_part:
+            self._pipeline.check_fragment(output)
         if events and self._last == events[-1]["_id"]["_data"] and not self.invalidated:
             if not output or output[-1]["_id"]["_data"] < self._last:
                 self._last = resume_tokens.skipped_token(self._last)

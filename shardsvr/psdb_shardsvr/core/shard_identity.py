@@ -25,7 +25,7 @@ def is_of_cluster(
 ) -> bool:
     """Return whether a shard with this cluster id and `recorded` config servers is of a cluster.
 
-    If either side is of a release without ids, they must have a config server in common.
+    If either side does not know its id yet, they must have a config server in common.
     """
     if shard_id is not None and cluster_id is not None:
         return shard_id == cluster_id

@@ -32,12 +32,12 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.accounting import account
 from psdb_shardsvr.middleware.admissions import allows_lookups
 from psdb_shardsvr.middleware.no_op import DeclaredStack
-from psdb_shardsvr.planning.lookup_plans import has_lookups
+from psdb_shardsvr.planning.index_lookup_plans import has_lookups
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.replication.replicated_writes import CommitWait
 from psdb_shardsvr.sharding.critical_sections import Use
 from psdb_shardsvr.sharding.placement_history import check_snapshot_time
-from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.sharding.scope import ShardScope
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.sessions import Transactions
@@ -255,7 +255,7 @@ class CollectionCommand(FastPathCommand):
     """
 
     writes: ClassVar[bool]
-    scope: Scope
+    scope: ShardScope
 
     def execute(
         self, state: State, template: RequestTemplate, transaction: Transaction | None
@@ -274,7 +274,7 @@ class CollectionCommand(FastPathCommand):
         owned = None if self.routed is None else context.sharding.ownership(template.ns)
         # The attempt in `self.routed` is that of the template's first request.
         routed = None if owned is None else RoutingMetadata(owned.version)
-        self.scope = Scope(
+        self.scope = ShardScope(
             context.sharding,
             context.versions,
             template.ns,

@@ -19,7 +19,7 @@ from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.fast_path.base import CollectionCommand, FastPathContext
 from psdb_shardsvr.reads.prepared_reads import PreparedRead, prepare_find, prepare_stages, stage_of
 from psdb_shardsvr.reads.prepared_stages import SUPPORTED_STAGES
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_store.records.collection import Collection
 from psdb_store.records.states import State
 from psdb_store.transactions.transaction import Transaction
@@ -55,7 +55,7 @@ class _Read(CollectionCommand):
 
     def run(self, read: PreparedRead | None, state: State, spec: Any) -> bytes | None:
         """Return the reply to a read, or None if it needs the general path."""
-        source = Source(self.op, state, self.scope if self._has_orphans else None)
+        source = ReadSource(self.op, state, self.scope if self._has_orphans else None)
         raws = None if read is None else read.run(source, spec)
         if raws is None:
             return None

@@ -24,7 +24,7 @@ from psdb_shardsvr.writes.inserts import insert_reply
 from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable
 from psdb_shardsvr.writes.statements import MODIFIED, ONE, Statement
 from psdb_shardsvr.writes.storing import store_in, store_one
-from psdb_shardsvr.writes.target import Target
+from psdb_shardsvr.writes.target import WriteTarget
 from psdb_shardsvr.writes.units import DOCUMENTS_MAX, fitting
 from psdb_shardsvr.writes.writer import Unit
 from psdb_store.engine import Engine
@@ -201,7 +201,7 @@ class Insert(_Write):
         return raws, decoded
 
     def write(self, unit: Unit, state: State, source: _Documents) -> bytes | None:
-        target = Target(
+        target = WriteTarget(
             state.collection, self.compiler.command.validators, None, self.scope.ownership
         )
         count = len(source[0])
@@ -221,7 +221,7 @@ class Insert(_Write):
         return document_elements(insert_reply(outcome.modified, outcome.errors))
 
     @pausable
-    def _batch(self, target: Target, source: _Documents) -> Batch:
+    def _batch(self, target: WriteTarget, source: _Documents) -> Batch:
         return self.context.new_documents.inserts(target, *source)
 
     def failed(self, error: MongoError) -> bytes:

@@ -19,6 +19,7 @@ from psdb_server.declarations.table import WRITES, names_where
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, Settings, default_concern
+from psdb_shardsvr.change_streams import start_times
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
@@ -170,6 +171,12 @@ class Admissions:
         if request.generic.read_concern.get("level") == "linearizable" and engine.state.prepared:
             return decided(engine, request, engine.state.last_at)
         return None
+
+    def missed_commits(self, _request: Request) -> None:
+        start_times.record_read(self._storage.engine)
+
+    def sees_all_commits(self, _template: RequestTemplate, _routed: RoutingMetadata | None) -> bool:
+        return not start_times.has_unapplied_commit(self._storage.engine)
 
     def profiling(self, request: Request) -> None:
         profiler, op = self._profiler, request.op

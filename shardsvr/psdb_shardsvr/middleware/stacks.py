@@ -95,6 +95,23 @@ def _setting_step(admissions: Admissions) -> Admission:
     )
 
 
+def _prepared_steps(admissions: Admissions) -> tuple[Admission, ...]:
+    return (
+        DeclaredAdmission(
+            "prepare conflicts",
+            admissions.prepare_conflicts,
+            _reads_at_levels,
+            no_op=NoOp(because="a template's level is local or majority"),
+        ),
+        DeclaredAdmission(
+            "missed commits",
+            admissions.missed_commits,
+            lambda command: command.kind is Kind.READ,
+            no_op=NoOp(per_epoch=admissions.sees_all_commits),
+        ),
+    )
+
+
 def _departure_step(admissions: Admissions) -> Admission:
     no_op = NoOp(per_epoch=admissions.is_staying)
     return DeclaredAdmission(
@@ -161,12 +178,7 @@ def command_stack(
             DeclaredAdmission(
                 "read time", admissions.read_time, no_op=NoOp(admissions.has_read_time)
             ),
-            DeclaredAdmission(
-                "prepare conflicts",
-                admissions.prepare_conflicts,
-                _reads_at_levels,
-                no_op=NoOp(because="a template's level is local or majority"),
-            ),
+            *_prepared_steps(admissions),
             DeclaredAdmission(
                 "profiling", admissions.profiling, no_op=NoOp(admissions.is_unprofiled)
             ),

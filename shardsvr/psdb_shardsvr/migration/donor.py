@@ -143,6 +143,10 @@ class MigrationSource(SectionHolder):
             if self._unpin is not None:
                 self._unpin()
 
+    def describe(self) -> Document:
+        copied = {"documentsCopied": "cloned", "bytesCopied": "clonedBytes"}
+        return super().describe() | {name: Int64(self.counts[key]) for name, key in copied.items()}
+
     def fail(self, error: Exception) -> None:
         """Log the error and report it to the waiting clients."""
         if not self.answer.done():

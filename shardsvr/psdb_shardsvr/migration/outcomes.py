@@ -12,7 +12,7 @@ from typing import Final
 from bson.binary import Binary
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import MongoError
 from psdb_shardsvr.migration.context import Migrations
 
 _RETRY_SECONDS: Final = 0.5
@@ -27,17 +27,15 @@ async def fence(migrations: Migrations, identifier: Binary) -> str:
 
 async def wait_for_drop(migrations: Migrations, identifier: Binary) -> None:
     """Wait until no running drop holds the critical section with this id."""
-    await _ask(migrations, {"_configsvrAwaitDrop": 1, "id": identifier}, is_optional=True)
+    await _ask(migrations, {"_configsvrAwaitDrop": 1, "id": identifier})
 
 
-async def _ask(migrations: Migrations, command: Document, *, is_optional: bool = False) -> Document:
-    """Repeat a command until it succeeds. A config server of 0.8.0 may lack an optional one."""
+async def _ask(migrations: Migrations, command: Document) -> Document:
+    """Repeat a command until it succeeds."""
     while True:
         try:
             return await migrations.peers.config.command("admin", command)
         except MongoError as error:
-            if is_optional and error.code == Code.COMMAND_NOT_FOUND:
-                return {}
             migrations.sharding.log.warning(
                 5064600, "The outcome of a migration is not known yet", error=str(error)
             )

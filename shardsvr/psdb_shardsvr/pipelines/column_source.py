@@ -37,7 +37,7 @@ class ColumnSource:
 
     def __init__(self, plan: ReadPlan) -> None:
         self._plan = plan
-        self._execution = plan.execution
+        self._execution = plan.running
 
     @property
     @pausable
@@ -52,7 +52,7 @@ class ColumnSource:
     async def is_large(self, op: Operation) -> bool:
         """Return whether to call `batches`. If not, the plan still has all its records."""
         rows_min = _rows_min(self._plan)
-        if self._execution is None or not may_vectorize(self._execution.query, rows_min):
+        if not may_vectorize(self._execution.query, rows_min):
             return False
         if self.is_cached:
             return True
@@ -97,7 +97,7 @@ class ColumnSource:
         reader = gathering_reader(execution.query, root)
         while self._plan.found or not execution.done:
             if (
-                root
+                isinstance(execution, Execution)
                 and reader.takes_ids
                 and (ids := execution.next_ids(self._step_rows)) is not None
             ):

@@ -66,7 +66,7 @@ async def _documents(
     stages = plan.stages
     needed = needed_paths(stages)
     fields = needed and {path.partition(".")[0] for path in needed}
-    meta = record_meta(plan.planned, plan.execution, plan.metadata) if plan.metadata else None
+    meta = record_meta(plan.planned, plan.running, plan.metadata) if plan.metadata else None
     async with aclosing(plan.batches(current_op)) as batches:
         async for records in batches:
             if meta is not None:

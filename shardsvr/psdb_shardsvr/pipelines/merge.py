@@ -33,13 +33,13 @@ from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.statement_cache import StatementCache, cache_of
 from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.read import Read
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_shardsvr.transactions.prepare_conflicts import has_prepared, matches_decided
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.storing import Outcome, store
-from psdb_shardsvr.writes.target import Target
+from psdb_shardsvr.writes.target import WriteTarget
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Writer
@@ -181,7 +181,7 @@ class _Merge:
         if evaluator is not None and (evaluator.is_scripted or Pause.count != pauses):
             if not await resume():
                 return Outcome(Batch("upsert"))
-        target = Target(c, self._validators, self._env)
+        target = WriteTarget(c, self._validators, self._env)
         batches = self._batches(target, statements, record, evaluator)
         return await store(self._writer, target, batches, resume, ordered=False)
 
@@ -196,7 +196,7 @@ class _Merge:
     @pausable
     def _batches(
         self,
-        target: Target,
+        target: WriteTarget,
         statements: list[MergeStatement],
         record: Record | None,
         evaluator: UpdateEvaluator | None,
@@ -222,7 +222,7 @@ class _Merge:
                 DOCUMENT_CACHE.inherit(record, new, batch.documents[0])
 
     @pausable
-    def _new(self, target: Target, statement: MergeStatement) -> Batch:
+    def _new(self, target: WriteTarget, statement: MergeStatement) -> Batch:
         """Return the batch for a statement that has no match."""
         new_documents = self._executor.new_documents
         if statement.must_match or not (statement.kind == "insert" or statement.upsert):
@@ -268,7 +268,7 @@ class _Merge:
             if (key := id_key(spec, c.collation)) is not None:
                 return c.by_id(key)
         read = Read(self._context, self._env, spec, limit=1)
-        plan = plan_read(Source(self._op, c, is_nested=True), read)
+        plan = plan_read(ReadSource(self._op, c, is_nested=True), read)
         return next(iter(plan.found), None) if plan.access is None else plan.access.open().first()
 
 

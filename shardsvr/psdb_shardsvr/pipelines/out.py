@@ -24,7 +24,7 @@ from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.inserts import InsertExecutor
-from psdb_shardsvr.writes.target import Target
+from psdb_shardsvr.writes.target import WriteTarget
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.catalog_changes import TargetCheck
 from psdb_store.records.collection import Collection
@@ -74,7 +74,7 @@ class OutExecutor(Struct):
                 if spec["name"] not in made.indexes:
                     await self.catalog.change(self.storage.engine.create_index(made, spec))
             writer = Writer(self.storage.engine, op, _BY)
-            filled = Target(made, self.inserts.validators if validates else None)
+            filled = WriteTarget(made, self.inserts.validators if validates else None)
             async for batch in batches:
                 async for raws, documents in _encoded(batch):
                     await self.inserts.fill(writer, filled, raws, documents)

@@ -17,10 +17,11 @@ from psdb_query.available_metadata import check_text_score
 from psdb_query.bounds.ranges import PREFIX_END
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.stages.joins.foreign_source import TimeSeries
 from psdb_query.stages.joins.subqueries import equals_any, may_serve
 from psdb_query.stages.model import NOTHING, Run, empty
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import Batch, TimeSeries
+from psdb_query.stages.ports import Batch
 from psdb_query.stages.scan_order import ScanOrder
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
@@ -34,8 +35,8 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.pipelines.execution import run_stages
 from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import scan_report
+from psdb_shardsvr.planning.index_lookup_plans import KEYS_MAX
 from psdb_shardsvr.planning.indexes import ready_indexes, same_collation
-from psdb_shardsvr.planning.lookup_plans import KEYS_MAX
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import oplog
 from psdb_shardsvr.reads.access_rules import plan_read
@@ -44,9 +45,9 @@ from psdb_shardsvr.reads.read import Read, read_of
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.scan_orders import only_planned, order_of_plan
 from psdb_shardsvr.reads.series_scans import series_length
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_shardsvr.replication.oplog.local_collections import is_log
-from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.sharding.scope import ShardScope
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import component
 from psdb_store.records.collection import Collection
@@ -113,7 +114,7 @@ class Ports:
         self,
         runner: PipelineRunner,
         op: Operation,
-        scope: Scope | None,
+        scope: ShardScope | None,
         source_rows: SourceRows,
         open_search: OpenSearch,
         *,
@@ -151,7 +152,7 @@ class Ports:
         ):
             return None
         scope = self.scope if self.scope is not None and self.scope.is_of(collection.ns) else None
-        return plan_read(Source(self.op, self.state_of(collection), scope, is_nested), read)
+        return plan_read(ReadSource(self.op, self.state_of(collection), scope, is_nested), read)
 
     @pausable
     def run(

@@ -21,7 +21,7 @@ from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.planning.javascript import next_records
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.reads.read_plan import ReadPlan
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_store.records.record import NOT_PLAIN, Record
 
 _ROW_BYTES: Final = 384
@@ -79,7 +79,7 @@ class SpilledSort:
         assert query.sort is not None
         self._sort = ExternalSort("Sort", self._ports.start(query.env))
         # The query's filter already hides the orphans of the time at which the read began.
-        read, source = replace(self._plan.read, filter=query.filter), Source(op, query.state)
+        read, source = replace(self._plan.read, filter=query.filter), ReadSource(op, query.state)
         execution = source.plan(read, min=query.min, max=query.max, meta=query.needs_meta).open()
         op.ran(execution)
         narrow = self._projector.narrowing() if self._projector else None

@@ -3,7 +3,7 @@
 `planner.plan_query` takes a `Query` and returns a `Plan`. The `access_paths` package enumerates
 candidate plans as trees of `nodes`, `multi_planner` picks the best by running them, and
 `statement_cache` keeps the winner. `execution` pulls records from the `stages` that the winning
-nodes open. `explain` and `summary` report on plans. `lookups` runs later queries of the same
+nodes open. `explain` and `summary` report on plans. `index_lookups` runs later queries of the same
 shape without any of these steps.
 """
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from psdb_query.bounds.expr import ExprComparison
 from psdb_query.bounds.index import Predicates
-from psdb_query.bounds.intervals import NULL_KEY, Scope, contains, field_bounds, is_within
+from psdb_query.bounds.intervals import NULL_KEY, BoundsScope, contains, field_bounds, is_within
 from psdb_query.context import Collation
 from psdb_query.filters import tree
 
@@ -42,7 +42,7 @@ def _path_implies(predicates: Predicates, node: tree.Node, collation: Collation 
     path = getattr(node, "path", None)
     if path is None:
         return False
-    scope = Scope(collation, multikey=True)
+    scope = BoundsScope(collation, multikey=True)
     for predicate in predicates.by_path.get(path, ()):
         if isinstance(predicate.node, ExprComparison):
             continue

@@ -24,9 +24,9 @@ from psdb_shardsvr.planning.access_paths import (
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
 from psdb_shardsvr.planning.broad_scans import without_broad
 from psdb_shardsvr.planning.index_filters import allowed_indexes, apply_query_settings
+from psdb_shardsvr.planning.index_lookup_plans import remember_lookup
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.javascript import CandidateSorter, ScriptedPlan
-from psdb_shardsvr.planning.lookup_plans import remember_lookup
 from psdb_shardsvr.planning.multi_planner import choose, run_cached
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.outlines import Outline

@@ -24,9 +24,9 @@ from psdb_query.stages.model import NOTHING
 from psdb_query.stages.sort import SortStage
 from psdb_shardsvr.planning import Plan
 from psdb_shardsvr.planning.broad_scans import entries_of
+from psdb_shardsvr.planning.index_lookup_plans import COUNT, KEYS_MAX, sort_order
+from psdb_shardsvr.planning.index_lookups import IndexLookup
 from psdb_shardsvr.planning.indexes import ready_indexes
-from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, sort_order
-from psdb_shardsvr.planning.lookups import Lookup
 from psdb_shardsvr.planning.multi_planner import RESULTS_WANTED
 from psdb_shardsvr.planning.stages.column_scan import may_vectorize
 from psdb_shardsvr.reads import group_scans
@@ -34,7 +34,7 @@ from psdb_shardsvr.reads.geo_near import plan_nearest_first
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.series_scans import narrowed
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
 
@@ -50,7 +50,7 @@ _WITH_TEXT: Final = _OF_RECORDS | {"score", "textScore"}
 
 
 @pausable
-def plan_read(source: Source, read: Read) -> ReadPlan:
+def plan_read(source: ReadSource, read: Read) -> ReadPlan:
     """Choose the plan for a read. Raises the errors of its filter, its hint and the planner."""
     context, is_command = read.context, read.pipeline is None
     if not is_command and (plan := plan_nearest_first(source, read) or _metadata(source, read)):
@@ -75,12 +75,12 @@ def _refined(plan: ReadPlan) -> ReadPlan:
 
 
 @pausable
-def _scan(source: Source, read: Read) -> ReadPlan:
+def _scan(source: ReadSource, read: Read) -> ReadPlan:
     return ReadPlan(source, read, source.plan(replace(read, spec={}, filter=None)), 0)
 
 
 @pausable
-def _metadata(source: Source, read: Read) -> ReadPlan | None:
+def _metadata(source: ReadSource, read: Read) -> ReadPlan | None:
     if read.pipeline is None:
         return None
     available = _WITH_TEXT if read.filter and read.filter.text else _OF_RECORDS
@@ -89,7 +89,7 @@ def _metadata(source: Source, read: Read) -> ReadPlan | None:
     return ReadPlan(source, read, source.plan(read, meta=True), read.after_filter, metadata=wanted)
 
 
-def _stored_count(source: Source, read: Read) -> ReadPlan | None:
+def _stored_count(source: ReadSource, read: Read) -> ReadPlan | None:
     if "count" not in read.options or read.hint not in (None, {}):
         return None
     if len(read.spec) > ("$comment" in read.spec):
@@ -100,7 +100,7 @@ def _stored_count(source: Source, read: Read) -> ReadPlan | None:
     return ReadPlan(source, read, None, 0, range(count))
 
 
-def _cached_lookup(source: Source, read: Read) -> ReadPlan | None:
+def _cached_lookup(source: ReadSource, read: Read) -> ReadPlan | None:
     """Run a lookup at once. It gives up if the matches are many, and the next rules then apply."""
     pipeline, collation = read.pipeline, read.context.collation
     if pipeline is not None and (not read.after_filter or pipeline.dependencies.metadata):
@@ -117,7 +117,7 @@ def _cached_lookup(source: Source, read: Read) -> ReadPlan | None:
     return None if found is None else _plan_of_lookup(source, read, *found)
 
 
-def _look_up(source: Source, read: Read) -> tuple[Lookup, list[Record]] | None:
+def _look_up(source: ReadSource, read: Read) -> tuple[IndexLookup, list[Record]] | None:
     """Return a lookup and its records, including those to skip. Its work is not yet counted."""
     if "cachedLookup" in read.context.disabled:
         return None
@@ -131,20 +131,22 @@ def _look_up(source: Source, read: Read) -> tuple[Lookup, list[Record]] | None:
     return lookup, records
 
 
-def _plan_of_lookup(source: Source, read: Read, lookup: Lookup, records: list[Record]) -> ReadPlan:
+def _plan_of_lookup(
+    source: ReadSource, read: Read, lookup: IndexLookup, records: list[Record]
+) -> ReadPlan:
     lookup.charge(source.op, read.needed, is_nested=source.is_nested)
     return ReadPlan(source, read, None, read.after_selection, records[read.skip :], lookup.scans)
 
 
 @pausable
-def _count_scan(source: Source, read: Read) -> ReadPlan | None:
+def _count_scan(source: ReadSource, read: Read) -> ReadPlan | None:
     if read.needed != NOTHING or read.sort is not None or not read.after_filter:
         return None
     return ReadPlan(source, read, source.plan(read, count=True, counted_later=True), 1)
 
 
 @pausable
-def _push_selection(source: Source, read: Read) -> ReadPlan:
+def _push_selection(source: ReadSource, read: Read) -> ReadPlan:
     access = source.plan(
         read, sort=read.sort, skip=read.skip, limit=read.limit, projection=read.projection
     )
@@ -152,7 +154,7 @@ def _push_selection(source: Source, read: Read) -> ReadPlan:
 
 
 @pausable
-def _push_sort(source: Source, read: Read) -> ReadPlan | None:
+def _push_sort(source: ReadSource, read: Read) -> ReadPlan | None:
     """Leave a blocking sort to the stage, which can spill, unless the trial has completed it."""
     if (read := _sort_before_prefilter(read)).sort is None:
         return None
@@ -176,7 +178,7 @@ def _sort_before_prefilter(read: Read) -> Read:
 
 
 @pausable
-def _push_later_sort(source: Source, read: Read) -> ReadPlan | None:
+def _push_later_sort(source: ReadSource, read: Read) -> ReadPlan | None:
     """Select the documents of a top-k sort that follows projections, as a page of a view does.
 
     An index must serve the order, so that the plan does not hold the removed fields. The stages
@@ -190,7 +192,7 @@ def _push_later_sort(source: Source, read: Read) -> ReadPlan | None:
 
 
 @pausable
-def _push_untied_sort(source: Source, read: Read) -> ReadPlan | None:
+def _push_untied_sort(source: ReadSource, read: Read) -> ReadPlan | None:
     """Like `_push_later_sort`, by whichever plan finds the page quickly.
 
     Another page may get another plan. That is harmless if neither this page nor the document after
@@ -221,7 +223,7 @@ def _is_untied(records: list[Record], sort: Sorter, env: Env) -> bool:
 
 
 @pausable
-def _push_probed_sort(source: Source, read: Read) -> ReadPlan | None:
+def _push_probed_sort(source: ReadSource, read: Read) -> ReadPlan | None:
     """Like `_push_later_sort`, by an index among whose first entries the matches are frequent.
 
     A trial could give each page another plan, and so another order of ties. This probe ignores the
@@ -246,7 +248,7 @@ def _push_probed_sort(source: Source, read: Read) -> ReadPlan | None:
 
 
 @pausable
-def _follow_index(source: Source, page: Read, unsorted: Plan) -> ReadPlan | None:
+def _follow_index(source: ReadSource, page: Read, unsorted: Plan) -> ReadPlan | None:
     """Read a page in the order of its hinted index. `unsorted` is the plan of its filter alone.
 
     A long page that its matches cannot fill would scan the whole index. At the first gap between
@@ -271,7 +273,7 @@ def _follow_index(source: Source, page: Read, unsorted: Plan) -> ReadPlan | None
 
 @pausable
 def _other_matches(
-    source: Source, plan: Plan, known: list[Record], most: int
+    source: ReadSource, plan: Plan, known: list[Record], most: int
 ) -> list[Record] | None:
     """Return a plan's results that are not known, or None if they are too many or it fails."""
     rids, search = {record.rid for record in paced(known)}, plan.open()
@@ -319,7 +321,7 @@ def _later_page(read: Read) -> Read | None:
 
 
 @pausable
-def _indexes_to_try(source: Source, read: Read, sort: Sorter) -> list[Index]:
+def _indexes_to_try(source: ReadSource, read: Read, sort: Sorter) -> list[Index]:
     """Return the indexes that may have an order, unless an abandoned scan has a visible effect.
 
     The fields of the sort may follow fields of the filter. An index with more of those comes first.
@@ -338,7 +340,7 @@ def _indexes_to_try(source: Source, read: Read, sort: Sorter) -> list[Index]:
 
 
 @pausable
-def _suits_index(source: Source, read: Read, sort: Sorter) -> bool:
+def _suits_index(source: ReadSource, read: Read, sort: Sorter) -> bool:
     """Return whether an index yields the matches in an order without a long search for them.
 
     The limit plays no part, because all pages must have the same order of ties.
@@ -355,7 +357,7 @@ def _suits_index(source: Source, read: Read, sort: Sorter) -> bool:
 
 
 @pausable
-def _push_slice(source: Source, read: Read) -> ReadPlan | None:
+def _push_slice(source: ReadSource, read: Read) -> ReadPlan | None:
     """Leave a mere skip in a collection scan to the stage, which can then read cached columns."""
     if read.sort is not None or not read.is_sliced:
         return None
@@ -364,7 +366,7 @@ def _push_slice(source: Source, read: Read) -> ReadPlan | None:
 
 
 @pausable
-def _push_filter(source: Source, read: Read) -> ReadPlan:
+def _push_filter(source: ReadSource, read: Read) -> ReadPlan:
     return ReadPlan(source, read, source.plan(read, projection=read.projection), read.after_filter)
 
 
@@ -387,7 +389,7 @@ def _defer_filter(plan: ReadPlan) -> ReadPlan | None:
     return _scan(plan.source, read) if defers and plan.planned.scans_collection else None
 
 
-_RULES: Final[tuple[tuple[str, Callable[[Source, Read], ReadPlan | None], bool], ...]] = (
+_RULES: Final[tuple[tuple[str, Callable[[ReadSource, Read], ReadPlan | None], bool], ...]] = (
     ("storedCount", _stored_count, False),
     ("laterSortPushdown", _push_later_sort, True),
     ("cachedLookup", _cached_lookup, False),

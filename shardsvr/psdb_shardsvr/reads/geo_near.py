@@ -16,7 +16,7 @@ from psdb_query.stages.table import STAGES
 from psdb_shardsvr.planning.indexes import ready_indexes
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.read_plan import ReadPlan
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_store.records.collection import Collection
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ _KINDS: Final = ("2d", "2dsphere")
 
 
 @pausable
-def plan_nearest_first(source: Source, read: Read) -> ReadPlan | None:
+def plan_nearest_first(source: ReadSource, read: Read) -> ReadPlan | None:
     """Return the plan for a leading `$geoNear`, if there is one. Raises like `geo_index`."""
     stages, collection = read.stages, source.state.collection
     if not stages or not STAGES[stages[0].name].needs_index:

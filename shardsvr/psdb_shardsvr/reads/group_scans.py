@@ -16,13 +16,13 @@ from psdb_shardsvr.planning.group_scan import GroupEnds, GroupScan
 from psdb_shardsvr.planning.indexes import ready_indexes, same_collation
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.read_plan import ReadPlan
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
 from psdb_store.records.zone_map import ZoneMap
 
 
-def may_read_keys(source: Source, read: Read) -> bool:
+def may_read_keys(source: ReadSource, read: Read) -> bool:
     """Return whether a distinct scan or a group scan may choose the values or their order."""
     path = read.options.get("distinct")
     if path is None and (read.pipeline is None or read.sort is not None):
@@ -36,7 +36,7 @@ def may_read_keys(source: Source, read: Read) -> bool:
 
 
 @pausable
-def plan_distinct_scan(source: Source, read: Read) -> ReadPlan | None:
+def plan_distinct_scan(source: ReadSource, read: Read) -> ReadPlan | None:
     """Plan a `$group` without accumulators like `distinct`. The planner may still scan."""
     path = _distinct_path(source, read)
     if path is None or (read.filter is not None and read.filter.is_scripted):
@@ -49,7 +49,7 @@ def plan_distinct_scan(source: Source, read: Read) -> ReadPlan | None:
     return ReadPlan(source, read, access, read.after_filter) if is_complete else None
 
 
-def _distinct_path(source: Source, read: Read) -> str | None:
+def _distinct_path(source: ReadSource, read: Read) -> str | None:
     stage = _group_of(read)
     if stage is None or stage.accumulators or read.sort or read.context.collation is not None:
         return None
@@ -72,7 +72,7 @@ def with_group_scan(plan: ReadPlan) -> ReadPlan | None:
 
 
 @pausable
-def plan_unsorted_group(source: Source, read: Read) -> ReadPlan | None:
+def plan_unsorted_group(source: ReadSource, read: Read) -> ReadPlan | None:
     """Plan a group scan for a `$group` without a `$sort`, if an index answers the whole filter."""
     needs = needs_of(read) if read.sort is None else None
     if needs is None or (read.filter is not None and read.filter.text is not None):

@@ -16,9 +16,8 @@ from psdb_query.dependencies import META
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection, compile_projection
 from psdb_query.sorting import Sorter
-from psdb_shardsvr.planning import Plan, Query
+from psdb_shardsvr.planning import AnyExecution, Plan, Query
 from psdb_shardsvr.planning.access_paths import required_index
-from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.reads.return_key import key_reader
 from psdb_store.records.collection import Collection
 
@@ -38,7 +37,7 @@ def check_available(chosen: Filter, sorter: Sorter | None, projection: Projectio
 
 
 def record_meta(
-    plan: Plan, execution: Execution, wanted: frozenset[str]
+    plan: Plan, execution: AnyExecution, wanted: frozenset[str]
 ) -> Callable[[Any], dict[str, Any]]:
     """Return a function that computes a record's metadata, including scores and distances."""
     near = plan.query.filter.near if {"geoNearDistance", "geoNearPoint"} & wanted else None
@@ -74,7 +73,7 @@ def match_meta(
 
 
 def key_projection(
-    plan: Plan, execution: Execution, spec: Document | None
+    plan: Plan, execution: AnyExecution, spec: Document | None
 ) -> Callable[[Any], Document]:
     """Return the projection of `returnKey`, which keeps only the sort keys of the client's."""
     key_of, query = key_reader(plan), plan.query
@@ -90,7 +89,7 @@ def key_projection(
 
 def meta_projection(
     plan: Plan,
-    execution: Execution,
+    execution: AnyExecution,
     projection: Projection | None,
     env: Env,
     *,

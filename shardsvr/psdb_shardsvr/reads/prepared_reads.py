@@ -28,8 +28,8 @@ from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import plain_projection
 from psdb_server.prepared.field_lists import has_only_fields
 from psdb_server.query_contexts import QueryContexts
-from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, Order, hint_key, sort_order
-from psdb_shardsvr.planning.lookups import Lookup, order_of
+from psdb_shardsvr.planning.index_lookup_plans import COUNT, KEYS_MAX, Order, hint_key, sort_order
+from psdb_shardsvr.planning.index_lookups import IndexLookup, order_of
 from psdb_shardsvr.planning.statement_cache import cache_of
 from psdb_shardsvr.reads.prepared_stages import (
     SOURCE_BYTES_MAX,
@@ -40,7 +40,7 @@ from psdb_shardsvr.reads.prepared_stages import (
     stages_after_selection,
 )
 from psdb_shardsvr.reads.projector import Projector
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
@@ -79,7 +79,7 @@ class PreparedRead(Struct):
     counted: str | None = None
     others: Document = field(default_factory=dict)
 
-    def run(self, source: Source, spec: Any) -> list[bytes] | None:
+    def run(self, source: ReadSource, spec: Any) -> list[bytes] | None:
         """Return the whole result for a filter, or None if the query must be planned."""
         op, state = source.op, source.state
         try:
@@ -119,14 +119,14 @@ class PreparedRead(Struct):
             and (self.stages is None or self.stages.is_one_to_one)
         )
 
-    def _counted(self, lookup: Lookup) -> list[bytes] | None:
+    def _counted(self, lookup: IndexLookup) -> list[bytes] | None:
         count = lookup.count()
         if count is None or self.batch_size <= 1:
             return None
         count = count - self.skip if self.limit is None else min(count - self.skip, self.limit)
         return [bson_codec.encode({**self.others, self.counted or "": count})] if count > 0 else []
 
-    def _aggregated(self, op: Operation, lookup: Lookup, spec: Document) -> list[bytes] | None:
+    def _aggregated(self, op: Operation, lookup: IndexLookup, spec: Document) -> list[bytes] | None:
         """Run stages that need all matches. If they fail, a running pipeline uses the lookup."""
         assert self.stages is not None
         others = None if lookup.others is None else lookup.others.tree
@@ -144,7 +144,7 @@ class PreparedRead(Struct):
         lookup.charge(op, self.needed)
         return raws
 
-    def _listed(self, state: State | None, lookup: Lookup) -> list[bytes] | None:
+    def _listed(self, state: State | None, lookup: IndexLookup) -> list[bytes] | None:
         records = lookup.records(self.skip + min(self.limit or self.batch_size, self.batch_size))
         if records is None or (len(records) - self.skip == self.batch_size and not self.closes):
             return None

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.paced_sort import paced_sorted
@@ -24,13 +24,25 @@ from psdb_query.stages.streaming.slicing import LimitStage, SkipStage
 _CACHED_CHARACTERS_MAX: Final = 512
 
 
+class QueryOptions(TypedDict, total=False):
+    """The fields of `Query` that only a command sets."""
+
+    projection: Projection | None
+    min: Document | None
+    max: Document | None
+    count: bool
+    distinct: str
+    sort_memory_bytes: int
+    spill_bytes: float
+    bounds_memory: bool
+
+
 class Read(Struct):
     """A selection (filter, sort, skip and limit), and what is done with its documents.
 
     Attributes:
         spec, filter: The filter, and its compiled form once there is one. A lookup needs none.
         needed: The paths that matter after the filter, or None for whole documents.
-        options: Further fields of `Query`, for a command.
         is_live: Its records are used across yields, so they must come from a query plan.
         is_unordered: For a command, the value of `accepts_any_order`.
         after_filter, after_selection: How many stages of `pipeline` those two stand for.
@@ -45,7 +57,7 @@ class Read(Struct):
     limit: int | None = None
     hint: Any = None
     needed: frozenset[str] | None = None
-    options: dict[str, Any] = {}
+    options: QueryOptions = field(default_factory=QueryOptions)
     is_live: bool = False
     is_unordered: bool = False
     pipeline: Pipeline | None = None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Sequence
-from typing import Any
+from typing import Any, cast
 
 from msgspec import Struct
 
@@ -12,10 +12,10 @@ from psdb_base.scheduling.pausing import pausable
 from psdb_query.stages.model import Stage
 from psdb_query.stages.statistics import Work
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.planning import Plan, next_records
-from psdb_shardsvr.planning.lookup_plans import Scan
+from psdb_shardsvr.planning import AnyExecution, Execution, Plan, next_records
+from psdb_shardsvr.planning.index_lookup_plans import Scan
 from psdb_shardsvr.reads.read import Read
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_store.records.record import Record
 
 
@@ -33,7 +33,7 @@ class ReadPlan(Struct):
         columns: The `ColumnPipeline`, if the stages have run on columns.
     """
 
-    source: Source
+    source: ReadSource
     read: Read
     access: Plan | None
     done: int
@@ -41,7 +41,7 @@ class ReadPlan(Struct):
     scans: Sequence[Scan] | None = None
     nearest_first: Any = None
     metadata: frozenset[str] = frozenset()
-    execution: Any = None
+    execution: AnyExecution | None = None
     columns: Any = None
 
     @property
@@ -49,6 +49,12 @@ class ReadPlan(Struct):
         """The query plan, which a live read and a read for `explain` always have."""
         assert self.access is not None
         return self.access
+
+    @property
+    def running(self) -> AnyExecution:
+        """The execution of a query plan that is open."""
+        assert self.execution is not None
+        return self.execution
 
     @property
     def stages(self) -> tuple[Stage, ...]:
@@ -80,4 +86,5 @@ class ReadPlan(Struct):
         if self.execution is not None:
             op.add_examined(*self.execution.examined())
             if work is not None:
-                work.add(self.planned.explain("executionStats", self.execution))
+                # A `ScriptedExecution` has the statistics of the execution that it wraps.
+                work.add(self.planned.explain("executionStats", cast("Execution", self.execution)))

@@ -1,4 +1,4 @@
-"""The `Source` of a read: the documents that it may see, and the only way to the planner."""
+"""The `ReadSource` of a read: the documents that it may see, and the only way to the planner."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Collation
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.planning import Plan, Query
-from psdb_shardsvr.planning.lookup_plans import Order, has_lookups
-from psdb_shardsvr.planning.lookups import Lookup, bind_lookup
+from psdb_shardsvr.planning.index_lookup_plans import Order, has_lookups
+from psdb_shardsvr.planning.index_lookups import IndexLookup, bind_lookup
 from psdb_shardsvr.planning.planner import plan_query
 from psdb_shardsvr.planning.query import QuerySettingsHint
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads.read import Read
-from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.sharding.scope import ShardScope
 from psdb_shardsvr.sharding.shard_filter import ShardFilter
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
 
 
-class Source(Struct):
+class ReadSource(Struct):
     """A collection as one operation sees it.
 
     Attributes:
@@ -33,7 +33,7 @@ class Source(Struct):
 
     op: Operation
     state: State
-    scope: Scope | None = None
+    scope: ShardScope | None = None
     is_nested: bool = False
 
     def count(self) -> int | None:
@@ -50,7 +50,7 @@ class Source(Struct):
 
     def look_up(
         self, spec: Any, order: Order, hint: Any, collation: Collation | None
-    ) -> Lookup | None:
+    ) -> IndexLookup | None:
         """Return the lookup for a filter, or None if it must be planned, as an invalid one must."""
         if type(hint) is QuerySettingsHint:
             return None

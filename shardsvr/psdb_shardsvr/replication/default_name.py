@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from psdb_base.identifiers.addresses import is_loopback, split_address
+from psdb_base.identifiers.addresses import is_loopback, join_address, split_address
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_store.log.hard_state import DEFAULT_HOSTS
@@ -26,7 +26,7 @@ _EVERYWHERE: Final = frozenset({"", "*", "0.0.0.0", "::"})  # noqa: S104 -- comp
 def address(replica_set: ReplicaSetState, *, prefers_loopback: bool = False) -> str:
     """Return this member's address according to its command line."""
     server = replica_set.server
-    port = server.host.rpartition(":")[2]
+    _, port = split_address(server.host, may_be_unbound=True)
     names = [one.strip() for one in str(server.options.get("net", {}).get("bindIp", "")).split(",")]
     if _EVERYWHERE.intersection(names):
         return f"localhost:{port}" if prefers_loopback else server.host
@@ -40,8 +40,8 @@ def followed(replica_set: ReplicaSetState, logged: ReplSetConfig) -> ReplSetConf
     if others or row.member_id != member.id or row.host not in member.marks.get(DEFAULT_HOSTS, ()):
         return logged
     present = address(replica_set, prefers_loopback=replica_set.has_unresolved_name)
-    name, _, port = present.rpartition(":")
-    host = f"{name}:{int(port) or split_address(row.host)[1]}"  # port 0 is not bound yet
+    name, port = split_address(present, may_be_unbound=True)
+    host = join_address(name, port or split_address(row.host)[1])
     return replace(logged, members=(replace(row, host=host),))
 
 

@@ -122,7 +122,7 @@ async def member_ahead(replica_set: ReplicaSet, seed: PeerView, views: dict[str,
             command = {"_replSetWritesAfter": index, "term": term}
             try:
                 reply = await replica_set.transport.peers.request(host, command, _REQUEST_SECONDS)
-            except MongoError:  # an earlier release lacks the command
+            except MongoError:  # it may have such writes
                 return host
             if reply["found"]:
                 return host

@@ -18,14 +18,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import VOTERS_MAX
-from psdb_shardsvr.replication import (
-    force_guard,
-    incarnations,
-    log_format,
-    membership,
-    placement,
-    states,
-)
+from psdb_shardsvr.replication import force_guard, incarnations, membership, placement, states
 from psdb_shardsvr.replication.config import NO_LINEAGE, Fork, ReplSetConfig
 from psdb_shardsvr.replication.member_config import TEMPORARY_VOTE, MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView
@@ -88,7 +81,7 @@ async def _force(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
         outsiders = await force_guard.affected_outsiders(replica_set, new)
         views = await _poll(replica_set, [row.host for row in new.members])
         for row in new.members:
-            membership.check_not_other_set(replica_set, row.host)
+            membership.check_not_refused(replica_set, row.host)
             failure = replica_set.heartbeats.view(row.host).failure
             force_guard.check_comparable(replica_set, row.host, failure)
         _check_members(replica_set, new, views)
@@ -155,8 +148,6 @@ def _check_members(replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str,
         raise membership.same_server(own[1])
     for host, view in views.items():
         membership.check_same_set(replica_set, host, view)
-        log_format.check_reads_forced_configuration(host, view)
-    log_format.check_member_kinds(new, {host: view.entry_format for host, view in views.items()})
 
 
 async def _check_no_loss(

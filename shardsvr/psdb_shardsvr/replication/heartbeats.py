@@ -22,7 +22,8 @@ from psdb_shardsvr.replication.links import Peers
 from psdb_shardsvr.replication.peer_view import PeerView, op_time
 from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_store.files.inventory import JOURNAL
-from psdb_store.log.segments import FORMAT
+from psdb_store.log.segments import FORMAT, OLDEST_WRITTEN_FORMAT
+from psdb_wire import previous_release
 from psdb_wire.identity import Identity
 from psdb_world.background import BackgroundTasks
 
@@ -99,7 +100,7 @@ class Heartbeats:
             reply = await self._peers.request(
                 host, {"_replSetHeartbeat": 1, **describe(self._set)}, min(seconds, 10.0)
             )
-            # The server may be of an earlier release, or have joined a set since the handshake.
+            # The server may have joined a set since the handshake.
             found = Identity(set_name=str(reply.get("set")), set_id=str(reply.get("setId", "")))
             self._set.expected().check(found)
         except MongoError as error:
@@ -148,12 +149,10 @@ class Heartbeats:
         view.has_data = bool(status.get("hasData", False))
         view.frozen = bool(status.get("frozen", False))
         view.is_damaged, view.findings = bool(status.get("damaged")), findings.parse(status)
-        view.entry_format = int(status.get("entryFormat", log_format.DEFAULT_FORMAT))
+        view.entry_format = int(status.get("entryFormat", OLDEST_WRITTEN_FORMAT))
         view.set_name = str(status.get("set", ""))
         view.set_id = str(status.get("setId", ""))
         view.term = int(status.get("term", 0))
-        view.knows_incarnations = "lineage" in status
-        view.knows_own_indexes = bool(status.get("knowsOwnIndexes", False))
         view.latest_incarnation = int(status.get("latestIncarnation", 0))
         view.lineage = int(status.get("lineage", 0))
         view.log_position = int(status.get("lastTerm", 0)), int(status.get("lastIndex", 0))
@@ -212,7 +211,7 @@ def describe(replica_set: ReplicaSetState) -> Document:
         "damaged": any(not path.startswith(JOURNAL) for path in engine.damage.errors),
         "findings": findings.documents(diagnosis.own_findings(replica_set)),
         "entryFormat": FORMAT,
-        "knowsOwnIndexes": True,
+        **previous_release.HEARTBEAT_FIELDS,
         "time": replica_set.clock.now,
         "latestIncarnation": Int64(replica_set.latest_incarnation),
         "lineage": Int64(replica_set.lineage),

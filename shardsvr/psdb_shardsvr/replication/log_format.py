@@ -7,19 +7,16 @@ format, so a later primary never downgrades, and a member that cannot read it ca
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from psdb_base.errors import Code, MongoError
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.set_state import ReplicaSetState
-from psdb_store.log.segments import FORMAT, WITH_MEMBER_KINDS, entry_format
+from psdb_store.log.segments import FORMAT, OLDEST_WRITTEN_FORMAT, entry_format
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.peer_view import PeerView
-
-DEFAULT_FORMAT: Final = 1
-"""The format assumed for a member that advertises none, because it predates format 2."""
 
 
 def read_by_all(replica_set: ReplicaSetState, config: ReplSetConfig) -> int:
@@ -32,7 +29,7 @@ def _read_by(replica_set: ReplicaSetState, row: MemberConfig) -> int:
         return FORMAT
     view = replica_set.peer_views.get(row.host)
     if view is None or not view.healthy or view.member_id != row.member_id:
-        return DEFAULT_FORMAT
+        return OLDEST_WRITTEN_FORMAT
     return view.entry_format
 
 
@@ -51,50 +48,14 @@ def upgrade(replica_set: ReplicaSetState) -> None:
 
 def check(replica_set: ReplicaSetState, host: str, view: PeerView) -> None:
     """Raise IncompatibleServerVersion (188) if a new member cannot read the log."""
-    if replica_set.incarnation:
-        check_reads_forced_configuration(host, view)
-    needed = _needed(replica_set)
+    engine = replica_set.storage.engine
+    needed = max(engine.writer.entry_format, engine.raft_log.log_format())
     if view.entry_format < needed:
         raise MongoError(
             Code.INCOMPATIBLE_SERVER_VERSION,
             f"{host} is of an older version: it reads entries up to format {view.entry_format}, "
             f"the log of this replica set has format {needed}",
         )
-
-
-def check_reads_forced_configuration(host: str, view: PeerView) -> None:
-    """Raise IncompatibleServerVersion (188) if a member predates forced reconfiguration."""
-    if not view.knows_incarnations:
-        raise MongoError(
-            Code.INCOMPATIBLE_SERVER_VERSION,
-            f"{host} is of an older version, which cannot read a forced configuration: "
-            "upgrade it first",
-        )
-
-
-def check_member_kinds(config: ReplSetConfig, formats: dict[str, int]) -> None:
-    """Raise IncompatibleServerVersion (188) if a member could not read a configuration.
-
-    `formats` has the newest entry format that each address reads.
-    """
-    older = [host for host, newest in formats.items() if newest < WITH_MEMBER_KINDS]
-    if older and not all(row.is_plain for row in config.members):
-        raise MongoError(
-            Code.INCOMPATIBLE_SERVER_VERSION,
-            "arbiters, delayed members and horizons need version 0.4.0 on every member: upgrade or "
-            f"start {', '.join(older)} first",
-        )
-
-
-def formats_of(replica_set: ReplicaSetState, config: ReplSetConfig) -> dict[str, int]:
-    """Return the newest format that each address reads. All can read the format of the log."""
-    least = _needed(replica_set) if replica_set.config is not None else DEFAULT_FORMAT
-    return {row.host: max(least, _read_by(replica_set, row)) for row in config.members}
-
-
-def _needed(replica_set: ReplicaSetState) -> int:
-    engine = replica_set.storage.engine
-    return max(engine.writer.entry_format, engine.raft_log.log_format())
 
 
 def can_join(replica_set: ReplicaSetState, host: str, view: PeerView) -> bool:

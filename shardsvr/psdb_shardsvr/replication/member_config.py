@@ -9,14 +9,12 @@ from msgspec import Struct, field
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.addresses import host_name
 from psdb_query.describe import text_of, type_name
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet
 
 TEMPORARY_VOTE: Final = "psdbTemporaryVote"
-"""Marks a member that votes only to hand its entries over; see `forced`.
-
-It is a tag, because earlier releases reject a configuration that has an unknown field.
-"""
+"""Marks a member that votes only to hand its entries over; see `forced`."""
 PRIORITY_MAX: Final = 1000
 DELAY_SECONDS_MAX: Final = 366 * 86_400
 _DEFAULT_HORIZON: Final = "__default"
@@ -128,11 +126,6 @@ class MemberConfig(Struct, frozen=True):
         """Whether the member currently votes."""
         return self.votes == 1 and not self.newly_added and bool(self.member_id)
 
-    @property
-    def is_plain(self) -> bool:
-        """Whether version 0.3.0 can read this entry."""
-        return not (self.is_arbiter or self.delay_seconds or self.horizons)
-
     def address_in(self, horizon: str) -> str:
         """Return the member's address in a horizon; "" is the default one."""
         return self.horizons.get(horizon, self.host)
@@ -161,11 +154,6 @@ class MemberConfig(Struct, frozen=True):
         if internal and self.newly_added:
             row["newlyAdded"] = True
         return row
-
-
-def host_name(address: str) -> str:
-    """Return the name in `name:port`, in lowercase and without an IPv6 address's brackets."""
-    return address.rpartition(":")[0].strip("[]").lower()
 
 
 def _address(given: str) -> str:

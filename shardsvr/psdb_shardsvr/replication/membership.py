@@ -15,10 +15,10 @@ import msgspec
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.identifiers.addresses import is_loopback
+from psdb_base.identifiers.addresses import host_name, is_loopback
 from psdb_shardsvr.replication import default_name, identity, log_format
 from psdb_shardsvr.replication.config import ReplSetConfig
-from psdb_shardsvr.replication.member_config import MemberConfig, host_name
+from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_wire.identity import WrongServerError
 
@@ -46,7 +46,6 @@ async def initiate(replica_set: ReplicaSet, document: Document | None) -> None:
     try:
         config = _first_config(replica_set, document or await _default_config(replica_set))
         config = await _with_member_ids(replica_set, config)
-        log_format.check_member_kinds(config, log_format.formats_of(replica_set, config))
         host = config.members[0].host
         follows = not document and host == replica_set.server.host and not is_loopback(host)
         await default_name.remember(replica_set, *[host] * follows)
@@ -137,7 +136,7 @@ async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> Re
     )
     rows: list[MemberConfig] = []
     for row, view in zip(config.members, views, strict=True):
-        check_not_other_set(replica_set, row.host)
+        check_not_refused(replica_set, row.host)
         if not view.healthy:
             raise MongoError(
                 Code.NODE_NOT_FOUND,
@@ -170,9 +169,16 @@ def _check_initiator(config: ReplSetConfig, own: list[MemberConfig]) -> None:
         )
 
 
-def check_not_other_set(replica_set: ReplicaSet, host: str) -> None:
-    """Raise InvalidReplicaSetConfig (93) if the last heartbeat has reached another set's member."""
+def check_not_refused(replica_set: ReplicaSet, host: str) -> None:
+    """Raise if the last heartbeat has reached a server that cannot be a member.
+
+    Raises:
+        MongoError: IncompatibleServerVersion (188), or InvalidReplicaSetConfig (93) for a member
+            of another set.
+    """
     failure = replica_set.heartbeats.view(host).failure
+    if failure is not None and failure.code == Code.INCOMPATIBLE_SERVER_VERSION:
+        raise MongoError(failure.code, f"{host}: {failure.message}")
     if not isinstance(failure, WrongServerError) or not (name := failure.found.set_name):
         return
     if name == replica_set.name:
@@ -237,7 +243,6 @@ async def _one_change(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
         new = msgspec.structs.replace(new, term=replica_set.term, set_id=old.set_id, fork=old.fork)
         _check_own(replica_set, new)
         await _check_quorum(replica_set, new)
-        log_format.check_member_kinds(new, log_format.formats_of(replica_set, new))
         await replica_set.change(new)
     finally:
         replica_set.change_in_progress = False
@@ -315,7 +320,7 @@ async def _known_ids(
             )
             continue
         view = await replica_set.heartbeats.send(row.host)
-        check_not_other_set(replica_set, row.host)
+        check_not_refused(replica_set, row.host)
         if before is not None and view.healthy and view.member_id == before.member_id:
             rows.append(
                 msgspec.structs.replace(

@@ -16,7 +16,7 @@ class PeerView(Struct):
 
     Attributes:
         member_id: The id of the data directory behind the address.
-        life: The id of the process, or "" for members of earlier releases.
+        life: The id of the process.
         healthy: The last heartbeat was answered.
         state: MongoDB's numeric member state.
         applied, durable: The member's log positions, as `{ts, t}`.
@@ -27,8 +27,6 @@ class PeerView(Struct):
         frozen: The member currently does not stand for election.
         entry_format: The newest log entry format that it reads, or 0 before the first contact.
         is_too_old: The member cannot read the log, and a warning has been logged.
-        knows_incarnations: The member's version has forced reconfiguration.
-        knows_own_indexes: The member's version applies the log whatever indexes the primary has.
         latest_incarnation, lineage, log_position, has_standalone_writes: See `ReplicaSetState`.
         is_witness: The data directory is an arbiter's.
         log_start: On a witness, the term and index before its oldest entry.
@@ -64,8 +62,6 @@ class PeerView(Struct):
     set_name: str = ""
     set_id: str = ""
     term: int = 0
-    knows_incarnations: bool = False
-    knows_own_indexes: bool = False
     latest_incarnation: int = 0
     lineage: int = 0
     log_position: tuple[int, int] = (0, 0)

@@ -52,7 +52,7 @@ async def _is_ready(replica_set: ReplicaSet, config: ReplSetConfig) -> bool:
     if replica_set.driver is not None:
         return False
     # On another port, this is a copy for which the original's members must not be contacted.
-    port = int(replica_set.server.host.rpartition(":")[2] or 0)
+    _, port = split_address(replica_set.server.host, may_be_unbound=True)
     if all(split_address(row.host)[1] != port for row in config.members):
         hosts = ", ".join(row.host for row in config.members)
         raise MongoError(

@@ -25,7 +25,7 @@ from psdb_shardsvr.replication.healing import Healer
 from psdb_shardsvr.replication.oplog import periodic_noops
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_shardsvr.replication.replica_set import ReplicaSet
-from psdb_store.log.hard_state import DELAY, UPGRADED_MEMBERS
+from psdb_store.log.hard_state import DELAY
 from psdb_wire.connection import Handler
 
 _HANDOVER_SECONDS: Final = 5.0
@@ -59,7 +59,6 @@ class ReplicationService:
         await identity.check_reply(self.replica_set, host, view)
         self.replica_set.follow_addresses()
         await self._store_delay()
-        await self._store_upgraded_members()
         await auto_reconfig.on_heartbeat(self.replica_set, host, view)
 
     async def _store_delay(self) -> None:
@@ -68,33 +67,9 @@ class ReplicationService:
         member = engine.member
         seconds, after = engine.state.delay_of(member.id, member.marks)
         if seconds != member.marks.get(DELAY, 0) and engine.commit_index >= after:
-            await self._mark(DELAY, seconds)
-
-    async def _store_upgraded_members(self) -> None:
-        """Store which members tolerate differing indexes. A silent one keeps its last standing."""
-        replica_set = self.replica_set
-        if (config := replica_set.config) is None:
-            return
-        member, upgraded = replica_set.storage.engine.member, []
-        stored = member.marks.get(UPGRADED_MEMBERS, [])
-        for row in config.members:
-            view = replica_set.peer_views.get(row.host)
-            if not row.member_id or row.member_id == member.id:
-                continue
-            if view is not None and view.member_id == row.member_id:
-                is_upgraded = view.knows_own_indexes
-            else:
-                is_upgraded = row.member_id in stored
-            if is_upgraded:
-                upgraded.append(row.member_id)
-        if upgraded != stored:
-            await self._mark(UPGRADED_MEMBERS, upgraded)
-
-    async def _mark(self, field: str, value: int | list[str]) -> None:
-        engine = self.replica_set.storage.engine
-        if engine.writer.failure is None and not engine.is_closed:
-            with suppress(OSError):  # the next heartbeat tries again
-                await engine.member.mark(field, value)
+            if engine.writer.failure is None and not engine.is_closed:
+                with suppress(OSError):  # the next heartbeat tries again
+                    await member.mark(DELAY, seconds)
 
     def findings(self) -> list[Finding]:
         return diagnosis.findings(self.replica_set)

@@ -3,8 +3,7 @@
 The primary pins its newest checkpoint and sends the files in acknowledged pieces. Neither side
 holds more than one piece in memory, and a slow receiver delays only its own transfer. Both sides
 verify every file against the manifest: a sender with damage heals (see `healing`), and a receiver
-removes a failed copy. The derived files follow if the receiver's replies ask for them, which those
-of earlier releases do not.
+removes a failed copy. The derived files follow if the receiver's replies ask for them.
 
 If the connection breaks, the sender repeats the unacknowledged piece. The receiver finishes each
 piece even then, and answers a repetition with the first outcome.

@@ -233,9 +233,6 @@ def dispatch(
     """
     if not wire_message.flags & MORE_TO_COME or not wire_message.body.startswith(_RAFT_FIELD, 4):
         return templates.handle(node, connection, wire_message)
-    if connection.kind is PeerKind.UNKNOWN and not node.world.cluster_keys:
-        # The liveness thread of an earlier release connects without a handshake.
-        connection.set_peer_kind(PeerKind.SERVER)
     if connection.kind is not PeerKind.SERVER or node.fail_points.active:
         return node.handle(connection, wire_message)
     try:

@@ -7,7 +7,8 @@ their effects (`Engine.become_witness`). Its life cycle:
    it has any entry. A data directory never changes its kind: a member that is added as the other
    kind starts over, empty and with a new id.
 2. The leader's messages also say how far each voting data member has flushed. The witness retains
-   the entries after the lowest of these positions, and no others.
+   the entries after the lowest of these positions. The others hold documents and password hashes,
+   so it ends their segment and removes it within seconds, however small it is.
 3. If its log is the longest, it is elected like any member with priority 0. It sends its entries to
    a data member, and hands over. By step 2, that member needs no snapshot.
 4. Once the retained entries fill the oplog size, it takes no more writes, so a majority that needs
@@ -26,6 +27,8 @@ from psdb_store.engine import Engine
 from psdb_store.log.segments import entry_term, is_membership, is_noop
 
 FIELD: Final = "witness"
+_TRIM_SECONDS: Final = 1.0
+"""The least time between the checkpoints that remove entries. Each costs several syncs."""
 FULL: Final = (
     "The arbiter's journal is full of entries that a voting member lacks, so it acknowledges no "
     "more writes. Start that member, or remove it from the replica set"
@@ -60,6 +63,7 @@ class Retention:
     def __init__(self, replica_set: ReplicaSetState) -> None:
         self._set = replica_set
         self._flushed: dict[str, int] = {}
+        self._next_trim = 0.0
 
     def admits(self, flushed: Document, term: int, lines: list[bytes]) -> bool:
         """Take note of a leader's message, and return whether its entries may be stored."""
@@ -68,6 +72,10 @@ class Retention:
             # A new leader knows nothing about a member that is down, but its predecessor did.
             self._flushed = {id_: max(at, self._flushed.get(id_, 0)) for id_, at in flushed.items()}
             engine.log_reader.witnessed_after = min(self._flushed.values())
+        now = engine.world.clock.monotonic()
+        if now >= self._next_trim and engine.log_reader.has_surplus:
+            self._next_trim = now + _TRIM_SECONDS
+            engine.schedule.start()
         needed = retained_bytes(engine)
         is_full = needed > engine.options.oplog_bytes
         if is_full and not replica_set.is_full:

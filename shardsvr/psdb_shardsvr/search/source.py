@@ -48,7 +48,7 @@ class LocalSource:
         limit: int | None,
         is_partial: bool,
         synonyms: bool | Mapping[str, list[Document]],
-    ) -> tuple[SegmentedContents, model.Scope] | None:
+    ) -> tuple[SegmentedContents, model.SearchScope] | None:
         """See `SearchSource.open`."""
         collection = self._collection
         # The orphans are listed first, so that the index learns of those deleted meanwhile.
@@ -76,7 +76,9 @@ class LocalSource:
         if not isinstance(synonyms, bool):
             opened.synonyms.supply(synonyms)
         excluded = () if orphans is None else orphans.ids()
-        return opened.contents, model.Scope(excluded, self._shard if is_partial else "", limit)
+        return opened.contents, model.SearchScope(
+            excluded, self._shard if is_partial else "", limit
+        )
 
     async def _pause(self) -> None:
         await self._ports.yield_point(YIELD_DOCUMENTS)

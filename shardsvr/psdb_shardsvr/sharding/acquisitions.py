@@ -12,8 +12,8 @@ those are untracked collections of this shard, so that is what the shard expects
      `Acquisition`, which it verifies before any result is returned or stored.
    - It aborts a transaction, unless that is prepared.
 
-The statements of a write have a `Scope` instead, which they check before each effect. A batch can
-thereby stop between two statements, and the router sends the rest to their new shard.
+The statements of a write have a `ShardScope` instead, which they check before each effect. A batch
+can thereby stop between two statements, and the router sends the rest to their new shard.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.critical_sections import Use
 from psdb_shardsvr.sharding.placement_history import check_former_owner
-from psdb_shardsvr.sharding.scope import Attempts, Scope
+from psdb_shardsvr.sharding.scope import Attempts, ShardScope
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 
@@ -220,18 +220,18 @@ class Acquisitions:
         with self._state.sections.writing(*namespaces):
             yield
 
-    def scope(self, request: Request, name: str) -> Scope:
+    def scope(self, request: Request, name: str) -> ShardScope:
         """Return the versions and ownership that a statement on a collection depends on."""
         routed, ns, op = request.routed, f"{request.db}.{name}", request.op
         use = _use_of(request)
         if routed is None:
-            return Scope(self._state, self._versions, ns, None, None, use)
+            return ShardScope(self._state, self._versions, ns, None, None, use)
         if routed.sources is not None:
             routed = next((_of_row(row) for row in routed.sources if row["ns"] == ns), _UNCHECKED)
         is_sharded = routed.shard is not None and routed.shard.is_sharded
         own = self._state.ownership(ns) if is_sharded else None
         in_past = op.snapshot is not None
-        return Scope(self._state, self._versions, ns, routed, own, use, in_past=in_past, op=op)
+        return ShardScope(self._state, self._versions, ns, routed, own, use, in_past=in_past, op=op)
 
 
 def _stated(request: Request) -> dict[str, RoutingMetadata]:

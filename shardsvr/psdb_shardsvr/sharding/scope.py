@@ -40,11 +40,11 @@ class Attempts:
 
         A search can be delayed too. If each shard kept the attempt that arrived last, two could
         each keep one shard, and both write. Attempts therefore have an order, as ballots do in
-        Paxos. Those of a router of 0.8.0 or earlier lack it.
+        Paxos.
         """
         of = attempt["of"]
         latest = self._latest.get(of, attempt)
-        if "round" in latest and "round" in attempt and _rank(attempt) < _rank(latest):
+        if _rank(attempt) < _rank(latest):
             raise _overtaken(latest)
         self._latest.pop(of, None)
         self._latest[of] = attempt
@@ -78,7 +78,7 @@ class VersionCheck(Protocol):
     def check(self, ns: str, routed: RoutingMetadata, use: Use) -> None: ...
 
 
-class Scope:
+class ShardScope:
     """The versions and ownership that one statement depends on.
 
     Attributes:

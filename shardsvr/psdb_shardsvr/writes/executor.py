@@ -33,9 +33,9 @@ from psdb_server.query_contexts import QueryContexts
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import check_writable_name
-from psdb_shardsvr.planning.lookup_plans import has_lookups
+from psdb_shardsvr.planning.index_lookup_plans import has_lookups
 from psdb_shardsvr.sharding.acquisitions import Acquisitions
-from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.sharding.scope import ShardScope
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.results import Result, count_result
@@ -44,7 +44,7 @@ from psdb_shardsvr.writes.shared_unit import SharedUnit
 from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable
 from psdb_shardsvr.writes.statements import Statement
 from psdb_shardsvr.writes.storing import Outcome, store
-from psdb_shardsvr.writes.target import Target
+from psdb_shardsvr.writes.target import WriteTarget
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, should_retry
 from psdb_shardsvr.writes.validation import Validators
@@ -85,7 +85,7 @@ class StatementExecutor(Struct):
             request.message.replayed,
         )
 
-    def open(self, request: Request, name: str) -> tuple[Collection | None, Scope]:
+    def open(self, request: Request, name: str) -> tuple[Collection | None, ShardScope]:
         """Return what a statement is compiled for. Raises if the request's versions are stale."""
         c, scope = (
             self.collections.get(request.op, request.db, name),
@@ -324,7 +324,7 @@ class StatementRun:
             if await self._selector.write(request, c, statement, change):
                 return
 
-    async def _write(self, statement: Statement, target: Target, records: list[Record]) -> int:
+    async def _write(self, statement: Statement, target: WriteTarget, records: list[Record]) -> int:
         """Write the leading records in one unit, and return their number."""
         first, evaluator = records[0], statement.evaluator
         resume = partial(self._selector.may_continue, self._request, target.collection, statement)

@@ -25,7 +25,7 @@ from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.storing import Outcome, store
-from psdb_shardsvr.writes.target import Target, id_error
+from psdb_shardsvr.writes.target import WriteTarget, id_error
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection
@@ -61,7 +61,7 @@ class InsertExecutor(Struct):
     async def fill(
         self,
         writer: Writer,
-        target: Target,
+        target: WriteTarget,
         raws: list[bytes],
         decoded: list[Document] | None = None,
         *,
@@ -84,7 +84,7 @@ class InsertExecutor(Struct):
     @pausable
     def batches(
         self,
-        target: Target,
+        target: WriteTarget,
         raws: list[bytes],
         decoded: list[Document] | None,
         start: int,
@@ -179,7 +179,7 @@ class InsertRun(Struct):
             return latest is collection
 
         validators = None if request.args.get("bypassDocumentValidation") else executor.validators
-        target = Target(collection, validators, ownership=scope.ownership, op=request.op)
+        target = WriteTarget(collection, validators, ownership=scope.ownership, op=request.op)
         target.gained = scope.gained_ranges(request.op.snapshot)
         fills = not request.args.get("bypassEmptyTsReplacement")
         batches = executor.batches(target, raws, decoded, self.done, end, fills=fills)

@@ -23,7 +23,7 @@ from psdb_server.arguments.empty_timestamps import with_current_time
 from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.catalog.timeseries import prepare_measurement
 from psdb_shardsvr.writes.batch import Batch, Kind
-from psdb_shardsvr.writes.target import Target
+from psdb_shardsvr.writes.target import WriteTarget
 from psdb_store.records.record import Record
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Random
@@ -64,7 +64,7 @@ class NewDocuments(Struct):
     @pausable
     def inserts(
         self,
-        target: Target,
+        target: WriteTarget,
         raws: list[bytes],
         decoded: list[Document] | None = None,
         *,
@@ -118,7 +118,7 @@ class NewDocuments(Struct):
     @pausable
     def wide(
         self,
-        target: Target,
+        target: WriteTarget,
         kind: Kind,
         wide: WideDocument,
         identifier: Any,
@@ -141,7 +141,7 @@ class NewDocuments(Struct):
         return batch
 
     @pausable
-    def _completed(self, target: Target, raw: bytes, *, fills: bool) -> tuple[bytes, Document]:
+    def _completed(self, target: WriteTarget, raw: bytes, *, fills: bool) -> tuple[bytes, Document]:
         document = bson_codec.decode(raw)
         check_single_id(document)
         if next(iter(document), None) != "_id":

@@ -21,7 +21,7 @@ from psdb_shardsvr.catalog.collections import (
 from psdb_shardsvr.planning import AnyExecution, Plan, next_records
 from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.read import Read
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.statements import Statement
@@ -37,7 +37,7 @@ def plan_for(state: State, statement: Statement) -> Plan:
     )
     read.limit, read.hint, read.is_live = None if statement.multi else 1, statement.hint, True
     # The statement's filter hides orphans itself, because it also checks the shard version.
-    return plan_read(Source(statement.command.op, state), read).planned
+    return plan_read(ReadSource(statement.command.op, state), read).planned
 
 
 @pausable

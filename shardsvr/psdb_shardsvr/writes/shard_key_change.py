@@ -18,7 +18,7 @@ from psdb_base.former_behavior import Restriction
 from psdb_base.sharding.shard_keys import KeyPattern, cross_shard_upsert_error
 from psdb_query.filters import Filter
 from psdb_query.updates.upserts import equalities
-from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.sharding.scope import ShardScope
 
 LEAVING: Final = "leaving"
 """The reply field that holds the documents that the router must insert on other shards."""
@@ -27,7 +27,7 @@ LEAVING: Final = "leaving"
 class KeyChanges(Struct, frozen=True):
     """The rules by which one statement may set the shard key."""
 
-    scope: Scope
+    scope: ShardScope
     multi: bool
     is_retryable: bool
     in_transaction: bool

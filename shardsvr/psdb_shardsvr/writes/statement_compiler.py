@@ -23,7 +23,7 @@ from psdb_server.arguments.natural_order import split_natural
 from psdb_server.prepared.field_lists import has_only_fields
 from psdb_server.query_contexts import QueryContext, runs_quickly
 from psdb_shardsvr.reads.metadata import check_available
-from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.sharding.scope import ShardScope
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.statements import CommandContext, Statement
 from psdb_shardsvr.writes.validation import Validators
@@ -72,7 +72,7 @@ class StatementCompiler:
         self._latest: _Compiled | None = None
 
     @pausable
-    def selection(self, c: Collection | None, scope: Scope, source: Document) -> Statement:
+    def selection(self, c: Collection | None, scope: ShardScope, source: Document) -> Statement:
         """Compile the fields `q`, `collation`, `hint`, `sort` and `c` of a statement."""
         collation = source.get("collation") or (None if c is None else c.options.get("collation"))
         context, query = self._context, self.command.query
@@ -93,13 +93,13 @@ class StatementCompiler:
         return statement
 
     @pausable
-    def delete(self, c: Collection | None, scope: Scope, source: Document) -> Statement:
+    def delete(self, c: Collection | None, scope: ShardScope, source: Document) -> Statement:
         statement = self.selection(c, scope, source)
         statement.multi = not source["limit"]
         return statement
 
     @pausable
-    def update(self, c: Collection | None, scope: Scope, source: Document) -> Statement:
+    def update(self, c: Collection | None, scope: ShardScope, source: Document) -> Statement:
         multi = source.get("multi", False)
         if multi and source.get("sort"):
             raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify sort with multi=true")
@@ -166,7 +166,7 @@ class StatementCompiler:
         return update
 
     @pausable
-    def find_and_modify(self, c: Collection | None, scope: Scope, args: Document) -> Statement:
+    def find_and_modify(self, c: Collection | None, scope: ShardScope, args: Document) -> Statement:
         _check_options(args)
         source = {**args, "q": args.get("query", {})}
         if args.get("remove"):

@@ -25,17 +25,17 @@ from psdb_query.updates.upserts import check_filter
 from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import Compiler
 from psdb_server.query_contexts import QueryContext
-from psdb_shardsvr.planning.lookup_plans import has_lookups, sort_order
-from psdb_shardsvr.planning.lookups import Lookup
+from psdb_shardsvr.planning.index_lookup_plans import has_lookups, sort_order
+from psdb_shardsvr.planning.index_lookups import IndexLookup
 from psdb_shardsvr.planning.statement_cache import compiler_for
-from psdb_shardsvr.reads.source import Source
-from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.reads.source import ReadSource
+from psdb_shardsvr.sharding.scope import ShardScope
 from psdb_shardsvr.transactions.prepare_conflicts import conflicts, has_prepared, matches_decided
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.shard_key_change import LEAVING, KeyChanges
 from psdb_shardsvr.writes.storing import Outcome, store_in, store_one
-from psdb_shardsvr.writes.target import Target
+from psdb_shardsvr.writes.target import WriteTarget
 from psdb_shardsvr.writes.update_codecs import try_pipeline_batch, try_update_batch, updated
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_shardsvr.writes.validation import Validators
@@ -95,7 +95,7 @@ class Statement(Struct):
 
     command: CommandContext
     collection: Collection | None
-    scope: Scope
+    scope: ShardScope
     spec: Document
     context: CompileContext
     pauses: int
@@ -121,7 +121,7 @@ class Statement(Struct):
     examined: int = 0
     _filter: Filter | None = None
     _env: Env | None = None
-    _uncharged: Lookup | bool | None = None  # a lookup, or whether an `_id` was found
+    _uncharged: IndexLookup | bool | None = None  # a lookup, or whether an `_id` was found
 
     # -- parts that most statements never need ---------------------------------------------------
 
@@ -165,7 +165,7 @@ class Statement(Struct):
         )
         if not (self.scope.is_current and has_lookups(c)):
             return None
-        source = Source(self.command.op, state, self.scope)
+        source = ReadSource(self.command.op, state, self.scope)
         if self.id_key is not None and collation == c.collation:
             found = source.by_id(self.id_key)
             self._uncharged = bool(found)
@@ -214,13 +214,13 @@ class Statement(Struct):
 
     # -- computing -------------------------------------------------------------------------------
 
-    def target(self, c: Collection, *, is_new: bool) -> Target:
+    def target(self, c: Collection, *, is_new: bool) -> WriteTarget:
         """Return the rules for its matches or its upsert."""
         if self.update is None:
-            return Target(c, None, op=self.command.op)
+            return WriteTarget(c, None, op=self.command.op)
         owned, names = self.scope.ownership, None if is_new else self.update.used_fields
         env = self.env if self.needs_env or c.has_validator else None
-        target = Target(c, self.command.validators, env, owned, op=self.command.op)
+        target = WriteTarget(c, self.command.validators, env, owned, op=self.command.op)
         if owned is not None and (names is None or not names.isdisjoint(target.key_fields[1:])):
             command = self.command
             needs_key = Restriction.UNNAMED_KEY_CHANGE.applies(self.context.version)
@@ -231,7 +231,7 @@ class Statement(Struct):
         return target
 
     @pausable
-    def batches(self, target: Target, records: list[Record]) -> Iterator[Batch]:
+    def batches(self, target: WriteTarget, records: list[Record]) -> Iterator[Batch]:
         """Yield the writes to some of its matches. Without any, yield the upsert."""
         update, optimizations = self.update, self.command.op.optimizations
         if len(records) <= 1:
@@ -250,13 +250,15 @@ class Statement(Struct):
                     yield self._batch(target, record)
 
     @pausable
-    def _try_batch(self, target: Target, records: list[Record], update: Update) -> Batch | None:
+    def _try_batch(
+        self, target: WriteTarget, records: list[Record], update: Update
+    ) -> Batch | None:
         if update.kind == "pipeline":
             return try_pipeline_batch(target, records, update, self.evaluator)
         return try_update_batch(target, records, update)
 
     @pausable
-    def _batch(self, target: Target, record: Record | None) -> Batch:
+    def _batch(self, target: WriteTarget, record: Record | None) -> Batch:
         """Return the write to one match, or the upsert."""
         update, evaluator = self.update, self.evaluator
         if record is None:
@@ -283,7 +285,7 @@ class Statement(Struct):
         return self.filter.match_position(record.excerpt(self.filter.fields), self.env)
 
     @pausable
-    def _upsert_batch(self, target: Target, update: Update) -> Batch:
+    def _upsert_batch(self, target: WriteTarget, update: Update) -> Batch:
         new_documents, supplied = self.command.new_documents, self.scope.supplied
         new = supplied if self.upserted is None else self.upserted
         if new is None:
@@ -324,7 +326,7 @@ class Statement(Struct):
         self.batch, self.matched, self.modified = batch, 1, 1 if self.size else 0
         return True
 
-    def _write_all_now(self, unit: Unit, target: Target, records: list[Record]) -> bool:
+    def _write_all_now(self, unit: Unit, target: WriteTarget, records: list[Record]) -> bool:
         """Write the leading matches that need no wait or pause, and leave the others `pending`."""
         self.pending = records
         if self.update is not None and len(records) > _UPDATED_MAX:

@@ -1,4 +1,4 @@
-"""Storing: every batch of a client is checked by `Target.check` and written to a unit here.
+"""Storing: every batch of a client is checked by `WriteTarget.check` and written to a unit here.
 
 `store_in` adds batches to an open unit until one would need a wait or a pause. `store` first does
 the waiting and pausing for one batch, including the `Changes` of a large document, and then opens
@@ -30,7 +30,7 @@ from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch, joined
 from psdb_shardsvr.writes.key_counts import count_keys
-from psdb_shardsvr.writes.target import Target
+from psdb_shardsvr.writes.target import WriteTarget
 from psdb_shardsvr.writes.writer import Computed, Unit, Writer
 from psdb_store.records.change_set import ATTEMPTS_MAX
 from psdb_store.records.collection import Collection
@@ -80,7 +80,7 @@ class Outcome(Struct):
 
 async def store(
     writer: Writer,
-    target: Target,
+    target: WriteTarget,
     batches: Iterator[Batch],
     resume: Resume,
     note: Callable[[Unit, Outcome], None] | None = None,
@@ -140,7 +140,7 @@ async def store(
 
 def store_in(
     unit: Unit,
-    target: Target,
+    target: WriteTarget,
     batches: Iterator[Batch],
     count: int,
     optimizations: Optimizations,
@@ -153,7 +153,7 @@ def store_in(
 
 
 def store_one(
-    unit: Unit | None, target: Target, compute: Callable[[Target, T], Batch], argument: T
+    unit: Unit | None, target: WriteTarget, compute: Callable[[WriteTarget, T], Batch], argument: T
 ) -> Batch | None:
     """Like `store_in`, without its loops, for one document that a pausable function computes.
 
@@ -191,13 +191,13 @@ def store_together(
 
 
 @pausable
-def _checked(target: Target, compute: Callable[[Target, T], Batch], argument: T) -> Batch:
+def _checked(target: WriteTarget, compute: Callable[[WriteTarget, T], Batch], argument: T) -> Batch:
     return target.check(compute(target, argument))
 
 
 def _fill(
     unit: Unit,
-    target: Target,
+    target: WriteTarget,
     batches: Iterator[Batch],
     count: float,
     outcome: Outcome,
@@ -230,13 +230,13 @@ def _fill(
 
 
 @pausable
-def _next_checked(target: Target, batches: Iterator[Batch]) -> Batch | None:
+def _next_checked(target: WriteTarget, batches: Iterator[Batch]) -> Batch | None:
     batch = next(batches, None)
     return batch and target.check(batch)
 
 
 @pausable
-async def _first_checked(target: Target, batches: Iterator[Batch], discarded: int) -> Batch:
+async def _first_checked(target: WriteTarget, batches: Iterator[Batch], discarded: int) -> Batch:
     with repetition(discarded) if discarded else nullcontext():
         return target.check(next(batches))
 

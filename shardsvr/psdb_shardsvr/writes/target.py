@@ -1,4 +1,4 @@
-"""The rules for stored documents, which `Target.check` enforces.
+"""The rules for stored documents, which `WriteTarget.check` enforces.
 
 The check is pure, so it may pause. Its result holds while the collection's options are unchanged.
 """
@@ -32,7 +32,7 @@ _SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_STORED_MAX
 """A smaller document cannot exceed the nesting limit."""
 
 
-class Target(Struct):
+class WriteTarget(Struct):
     """The collection that a statement writes to, and what else the rules depend on.
 
     Attributes:

@@ -19,14 +19,16 @@ from psdb_query.context import Env
 from psdb_query.updates import Update
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
-from psdb_shardsvr.writes.target import Target
+from psdb_shardsvr.writes.target import WriteTarget
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_store.indexes.index import indexed_fields
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 
 
 @pausable
-def updated(target: Target, record: Record, update: Update, position: str | None = None) -> Batch:
+def updated(
+    target: WriteTarget, record: Record, update: Update, position: str | None = None
+) -> Batch:
     """Return the batch that updates one document."""
     if record.doc is None and len(record.raw) >= PATCHED_BYTES_MIN:
         if (batch := _try_excerpt(target, record, update, position)) is not None:
@@ -38,7 +40,7 @@ def updated(target: Target, record: Record, update: Update, position: str | None
 
 @pausable
 def _try_excerpt(
-    target: Target, record: Record, update: Update, position: str | None
+    target: WriteTarget, record: Record, update: Update, position: str | None
 ) -> Batch | None:
     """Apply an update to the values on its paths, or return None if the whole is needed."""
     names, along, validated = update.used_fields, update.along, target.validated_fields
@@ -69,7 +71,7 @@ def _try_excerpt(
 
 
 @pausable
-def try_update_batch(target: Target, records: list[Record], update: Update) -> Batch | None:
+def try_update_batch(target: WriteTarget, records: list[Record], update: Update) -> Batch | None:
     """Return the updated documents, or None if they must be computed one at a time."""
     names, env = update.names, target.update_env
     if names is None or update.needs_position or any(r.doc is NOT_PLAIN for r in records):
@@ -101,7 +103,7 @@ def try_update_batch(target: Target, records: list[Record], update: Update) -> B
 
 @pausable
 def try_pipeline_batch(
-    target: Target, records: list[Record], update: Update, evaluator: UpdateEvaluator | None
+    target: WriteTarget, records: list[Record], update: Update, evaluator: UpdateEvaluator | None
 ) -> Batch | None:
     """Like `try_update_batch`, for small documents whose results are all logged in one way."""
     if max([len(record.raw) for record in records]) >= PATCHED_BYTES_MIN:

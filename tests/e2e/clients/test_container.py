@@ -105,7 +105,7 @@ def test_bare_flags_go_to_psdb_and_other_programs_run_unchanged() -> None:
     assert echo.stdout == "up\n"
     started: list[Any] = []
     main(["--quiet"], Path("/none"), lambda *what: started.append(what))
-    assert started[0][1] == ["psdb", "up", "--bind_ip_all", "--dbpath", "/data/db", "--quiet"]
+    assert " ".join(started[0][1]) == "psdb up --bind_ip_all --asMongod --dbpath /data/db --quiet"
 
 
 @pytest.mark.parametrize(("typed", "command"), [
@@ -122,6 +122,7 @@ def test_bare_flags_go_to_psdb_and_other_programs_run_unchanged() -> None:
 ])  # fmt: skip
 def test_flags_select_the_subcommand(typed: str, command: str) -> None:
     found = as_psdb(typed.split())
-    assert found == command.split()
+    assert [word for word in found if word != "--asMongod"] == command.split()
+    assert ("--asMongod" in found) == (not typed.startswith(("bash", "psdb")))
     if found[0] == "psdb":
         parse(found[1:])

@@ -12,6 +12,7 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
+from e2e.cluster.up import Cluster
 from psdb.cli.options import parse
 from psdb.container import command_lines, health, health_settings
 from psdb.container.command_lines import as_psdb
@@ -19,6 +20,7 @@ from psdb.container.entrypoint import main
 from psdb.launch.key_file import write_key
 from support.certificates import Authority
 from support.downloads import use_mongosh
+from support.forking import run_psdb
 from support.replication_kit import free_ports
 from support.servers import Server
 from support.slices import sample
@@ -173,7 +175,7 @@ def test_a_router_enforces_authentication_and_reports_what_it_skips(
 @pytest.mark.parametrize(("line", "auth"), [
     ("mongod --keyFile k", True), ("--replSet rs0 --keyFile=k", True),
     ("mongos --configdb c/h:1 --keyFile k", True),
-    ("mongod --keyFile k --transitionToAuth", False), ("psdb shardsvr --keyFile k", False),
+    ("mongod --keyFile k --transitionToAuth", False), ("psdb shardsvr --keyFile k", True),
 ])  # fmt: skip
 def test_a_key_file_implies_authentication_for_mongod_and_mongos(line: str, auth: bool) -> None:
     assert parse(as_psdb(line.split())[1:]).auth is auth
@@ -194,24 +196,16 @@ def test_the_configuration_file_overrides_the_defaults(
     assert (options.command, options.bind_ip_all, options.dbpath, options.port) == expected
 
 
-def test_volumes_of_earlier_releases_still_open(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    old, new = tmp_path / "db", tmp_path / "configdb"
-    monkeypatch.setattr(command_lines, "DATA", old)
-    (tmp_path / "conf").write_text(f"storage.dbPath: {new}", encoding="utf-8")
-
-    def dbpath() -> Path:
-        return Path(parse(as_psdb(["--configsvr", "-f", str(tmp_path / "conf")])[1:]).dbpath)
-
-    assert dbpath() == new
-    (old / "journal").mkdir(parents=True)
-    assert dbpath() == old
-    (new / "journal").mkdir(parents=True)
-    assert dbpath() == new
-    (old / "cluster.json").touch()
+@pytest.mark.workload
+def test_a_set_of_processes_opens_with_the_command_that_its_refusal_names(tmp_path):
+    with Cluster(tmp_path / "db", "--replset", "rs0") as cluster:
+        cluster.client().shop.o.insert_one({"_id": 1})
     (tmp_path / "conf").write_text("replication: {replSetName: rs0}", encoding="utf-8")
-    assert as_psdb(["-f", str(tmp_path / "conf")])[1] == "up"
+    refused = run_psdb(*as_psdb(["-f", str(tmp_path / "conf"), f"--dbpath={cluster.dbpath}"])[1:])
+    assert refused.returncode == 2
+    assert f"`psdb up --dbpath {cluster.dbpath}`" in refused.stderr
+    with Cluster(cluster.dbpath) as cluster:
+        assert cluster.client().shop.o.find_one() == {"_id": 1}
 
 
 @pytest.mark.external
@@ -242,3 +236,13 @@ def test_the_health_check_needs_only_the_standard_library(
 
 def health_check(*arguments: str) -> int:
     return subprocess.run([sys.executable, "-IS", health.__file__, *arguments]).returncode
+
+
+def test_a_server_does_not_start_empty_beside_the_data_of_its_volume(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(command_lines, "DATA", data := tmp_path / "db")
+    (data / "journal").mkdir(parents=True)
+    (config := tmp_path / "conf").write_text(f"storage: {{dbPath: {tmp_path}/other}}")
+    for line in (["--configsvr", "--replSet", "c"], ["-f", str(config)]):
+        assert main(line, tmp_path / "none", lambda *_: None) == 2
+        assert f"Add --dbpath {data} " in capsys.readouterr().err
+        assert as_psdb([*line, "--dbpath", str(data)])[-1] == str(data)

@@ -170,7 +170,7 @@ SHARED_IMPORT_FLAGS = [
     ("--mode merge --upsertFields k", KEYED),
     ("--mode delete --upsertFields k", KEYED),
     ("--mode upsert", '{"_id":1,"new":true}'),
-    ("--drop --jsonArray", '[{"q":{"$regex":"a"},"n":12345678901234567890,"d":{"$date":5}}]'),
+    ("--drop --jsonArray", '[{"q":{"$regex":"a"},"n":1234567890123456789,"d":{"$date":5}}]'),
     ("--legacy", '{d: ISODate("2020-01-02T03:04:05Z"), "n": NumberLong(5), u: undefined, r: /a/i}'),
     (f"{CSV} --useArrayIndexFields", "at.0,at.1,p.0.x\n1,2.5,x\n"),
     (f"{CSV} --ignoreBlanks", 'a, b.c,d\n" x ", y ,\n'),

@@ -184,8 +184,8 @@ def test_a_key_file_secures_a_set_beside_other_users(tmp_path, monkeypatch, caps
             assert f"the user {name} {outcome}" in capsys.readouterr().out
         with MongoClient(server.uri, username="ada", password="first") as client:
             assert sorted(client.admin.system.users.distinct("user")) == ["ada", "bob"]
-    for more in ([], ["--transitionToAuth"], ["--noauth"]):
-        code, *output = psdb(*flags, *more)
+    for more in ([], ["--keyFile", str(key), "--transitionToAuth"]):
+        code, *output = psdb(*flags[:-2], *more)
         assert code == 2
         assert f"`rm {tmp_path}/a/auth.required`" in "".join(output)
     good("repair", "--dbpath", str(tmp_path / "a"))

@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 from pymongo import MongoClient
@@ -13,6 +14,7 @@ from pymongo.errors import DuplicateKeyError, OperationFailure
 from xlsxwriter import Workbook
 
 from psdb_base import optional
+from support.errors import code_of
 from support.servers import ROOT
 
 pytestmark = pytest.mark.workload
@@ -38,8 +40,9 @@ def python(env, *words, **options):
 
 
 @contextmanager
-def serving(path, env, *, crashes=True):
-    command = [sys.executable, "-m", "psdb", "up", "--port=0", "--logpath=log", "--logappend"]
+def serving(path, env, *flags, crashes=True):
+    command = [sys.executable, "-m", "psdb", "up", "--port=0"]
+    command += flags or ("--logpath=log", "--logappend")
     with subprocess.Popen(command, cwd=path, env=env, stdout=subprocess.PIPE, text=True) as process:
         try:
             with MongoClient(process.stdout.readline().split()[-1]) as client:
@@ -83,13 +86,71 @@ def test_pytest_reports_approximate_collations(tmp_path, bare, workers):
 
 
 @pytest.mark.skipif(bool(optional.absence("icu")), reason="needs ICU")
+@pytest.mark.parametrize("flags", ["", "--replset rs --replicas 1", "--shards 2"])
+def test_without_icu_only_a_new_use_of_an_unordered_locale_is_refused(tmp_path, bare, flags):
+    zh, uk = {"locale": "zh"}, {"locale": "uk"}
+    with serving(tmp_path, None, *flags.split(), crashes=False) as client:
+        client.test.create_collection("default", collation=zh).insert_one({"a": "x"})
+        client.test.indexed.create_index("a", collation=zh)
+        client.test.create_collection("view", viewOn="default", collation=zh)
+        client.test.plain.insert_many([{"a": "ä"}, {"a": "z"}])
+    with serving(tmp_path, bare, *flags.split(), crashes=False) as client:
+        db = client.test
+
+        def commands(name, collation):
+            named = {"collation": collation}
+            yield {"find": name, **named}
+            yield {"explain": {"find": name, **named}}
+            yield {"aggregate": name, "pipeline": [], "cursor": {}, **named}
+            yield {"count": name, **named}
+            yield {"distinct": name, "key": "a", **named}
+            if name != "view":
+                yield {"findAndModify": name, "query": {"a": 0}, "remove": True, **named}
+                yield {
+                    "createIndexes": name,
+                    "indexes": [{"key": {"a": 1}, "name": "a_1", **named}],
+                }
+
+        def writes(name, collation):
+            yield partial(db[name].update_one, {"a": 0}, {"$set": {"b": 1}}, collation=collation)
+            yield partial(db[name].replace_one, {"a": 0}, {}, collation=collation)
+            yield partial(db[name].delete_many, {"a": 0}, collation=collation)
+            yield lambda: client.admin.command(
+                "bulkWrite",
+                ops=[{"delete": 0, "filter": {"a": 0}, "multi": True, "collation": collation}],
+                nsInfo=[{"ns": f"test.{name}"}],
+            )
+
+        for name in ("default", "indexed", "view"):
+            for command in commands(name, zh):
+                db.command(command)
+        for write in (
+            *writes("default", zh),
+            *writes("indexed", zh),
+            *writes("plain", {"locale": "en"}),
+        ):
+            write()
+        for name, collation in (("plain", zh), ("missing", zh), ("default", uk)):
+            for _ in range(3):  # a repeated statement is prepared
+                for command in (*commands(name, collation), {"create": "new", "collation": zh}):
+                    assert code_of(db.command, command) == 238, command
+                for write in writes(name, collation):
+                    assert code_of(write) == 238
+        assert "new" not in db.list_collection_names()
+        assert db.default.count_documents({"a": "x"}) == 1
+        assert db.plain.find_one(sort=[("a", 1)], collation={"locale": "sv"})["a"] == "z"
+
+
+@pytest.mark.skipif(bool(optional.absence("icu")), reason="needs ICU")
 @pytest.mark.parametrize("crashes", [False, True])
 @pytest.mark.parametrize("is_written_with_icu", [False, True])
 def test_unique_values_that_become_equal_all_remain(tmp_path, bare, is_written_with_icu, crashes):
     words = ["a", "мои", "мой"] if is_written_with_icu else ["a", "あ", "ア"]
     writer, reader = (None, bare) if is_written_with_icu else (bare, None)
+    with serving(tmp_path, None) as client:
+        client.test.create_collection("c", collation={"locale": "ru", "strength": 1})
     with serving(tmp_path, writer, crashes=crashes) as client:
-        c = client.test.create_collection("c", collation={"locale": "ru", "strength": 1})
+        c = client.test.c
         c.create_index("word", unique=True)
         c.insert_many({"_id": word, "word": word} for word in words)
     with serving(tmp_path, reader) as client:

@@ -42,6 +42,22 @@ def test_a_router(tmp_path: Path) -> None:
 
 
 @pytest.mark.workload
+def test_a_single_process_reports_the_findings_of_its_members(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    errors = 'mongodb_ss_health_errors{cl_role="mongos"}'
+    with Cluster(tmp_path / "data", "--metricsPort", str(port)) as cluster:
+        admin = cluster.client().admin
+        assert figures(port)[errors] == 0
+        admin.command("fsync", lock=True)
+        assert figures(port)[errors] == 1
+        (finding,) = admin.command("serverStatus")["health"]["findings"]
+        assert [finding] == admin.command("psdbHealth")["findings"]
+        assert finding["kind"] == "fsyncLocked"
+        admin.command("fsyncUnlock")
+        assert figures(port)[errors] == 0
+
+
+@pytest.mark.workload
 def test_each_member_of_a_set_has_a_port(tmp_path: Path) -> None:
     port = consecutive_ports(2)
     flags = ("--replset", "rs0", "--replicas", "2", "--metricsPort", str(port))

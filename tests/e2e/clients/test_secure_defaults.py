@@ -18,7 +18,6 @@ from e2e.dashboard.dashboards import Dashboard
 from psdb.cli.options import parse
 from psdb.cli.passwords import without_passwords
 from psdb.launch.child_arguments import command_line
-from psdb.launch.key_file import write_key
 from psdb.launch.layout import Layout
 from psdb.launch.shape import Shape
 from psdb.tools import status
@@ -34,7 +33,7 @@ WARNING = "Users exist, but authentication is not enforced"
     ("keyFile: k, authorization: disabled", [], True),  # as in MongoDB
     ("keyFile: k, transitionToAuth: true", [], False),
     ("keyFile: k", ["--transitionToAuth"], False),
-    ("javascriptEnabled: true", ["--keyFile", "k"], False),
+    ("javascriptEnabled: true", ["--keyFile", "k"], True),
 ])  # fmt: skip
 def test_a_key_file_in_the_configuration_implies_authentication(
     tmp_path: Path, security: str, flags: list[str], auth: bool
@@ -109,8 +108,7 @@ def startup_warnings(uri: str, **login: str) -> str:
 @pytest.mark.workload
 @pytest.mark.parametrize("command", ["shardsvr", "up"])
 def test_unenforced_users_are_reported(tmp_path: Path, command: str) -> None:
-    write_key(tmp_path / "key", os.urandom)
-    flags = [command, "--dbpath", str(tmp_path / "data"), "--keyFile", str(tmp_path / "key")]
+    flags = [command, "--dbpath", str(tmp_path / "data")]
     with Server(flags, tmp_path / "data") as server, MongoClient(server.uri) as client:
         assert status.collect(f"127.0.0.1:{server.port}")["unprotected"] == []
         client.admin.command("createUser", "ada", pwd="p", roles=["root"])

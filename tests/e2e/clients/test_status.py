@@ -7,8 +7,11 @@ import json
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta
+from types import SimpleNamespace
 
+import dns.rdata
 import pytest
 from pymongo import MongoClient
 
@@ -66,19 +69,51 @@ def test_a_connection_string_is_accepted(server: Server) -> None:
         ("[::1]", ["[::1]:27017"]),
         ("[::1]:5,h", ["[::1]:5", "h:27017"]),
         ("mongodb://me:secret@a:1,b:2/db?replicaSet=rs0", ["a:1", "b:2"]),
-        ("mongodb://me:secret@a:1?appName=x/y", ["a:1"]),
-        ("mongodb://me:what?@a:1/db", ["a:1"]),
+        ("mongodb://me:secret@a:1/?appName=x/y", ["a:1"]),
+        ("mongodb://me:what%3F@a:1/db", ["a:1"]),
     ],
 )
 def test_addresses(text: str, found: list[str]) -> None:
     assert addresses_of(text) == found
 
 
-@pytest.mark.parametrize("text", ["", "h:port", ":1", "h:65536", "a,,b", "mongodb+srv://h/"])
+@pytest.mark.parametrize("text", ["", "h:port", ":1", "h:65536", "a,,b"])
 def test_invalid_addresses(text: str) -> None:
     done = psdb_status(text)
     assert done.returncode == 2
     assert "bad address" in done.stderr
+
+
+@pytest.mark.parametrize(("query", "login"), [
+    ("ssl=true;authSource=x", {"tls": True, "authSource": "x"}),
+    ("tlsinsecure=true", {"tls": True, "tlsInsecure": True, "authSource": "db"}),
+    ("ssl=false", {"tls": False, "authSource": "db"}),
+])  # fmt: skip
+def test_the_login_of_a_connection_string(query, login) -> None:
+    found = addresses_of(f"mongodb://a%40b:p%2B@h/db?{query}")
+    assert found.login == login | {"username": "a@b", "password": "p+"}
+    assert found.uri == f"mongodb://h:27017/?{query}"
+
+
+@pytest.mark.parametrize("rest", ["h/?ssl=TRUE", "h/?tsl=true", "h/?tlsCAFile=/none", "h:0/"])
+def test_an_invalid_connection_string_is_refused_without_its_password(rest) -> None:
+    with pytest.raises(ValueError, match="invalid connection string") as caught:
+        addresses_of(f"mongodb://me:secret@{rest}")
+    assert "secret" not in str(caught.value)
+
+
+def test_a_seed_list_from_dns(monkeypatch) -> None:
+    def resolve(name, kind, **_options):
+        if kind == "TXT":
+            return [SimpleNamespace(strings=[b"replicaSet=rs0"])]
+        assert name == "_mongodb._tcp.db.example.test"
+        return [dns.rdata.from_text("IN", "SRV", f"0 0 {n} m{n}.example.test.") for n in (1, 2)]
+
+    monkeypatch.setattr("dns.resolver.resolve", resolve)
+    found = addresses_of("mongodb+srv://me:p@db.example.test/shop")
+    assert found == ["m1.example.test:1", "m2.example.test:2"]
+    assert (found.login["tls"], found.options["replicaset"]) == (True, "rs0")
+    assert found.uri == "mongodb+srv://db.example.test/?"
 
 
 @pytest.mark.workload
@@ -203,6 +238,7 @@ def test_the_last_config_server_is_one_that_replaced_another(tmp_path) -> None:
                 str(tmp_path / "new"),
                 "--keyFile",
                 str(tmp_path / "data/cluster.key"),
+                "--noauth",
             ],
             tmp_path / "new",
         ) as successor,
@@ -237,6 +273,63 @@ def test_shards_that_do_not_know_the_user_show_their_roles(tmp_path) -> None:
         done = psdb_status(cluster.uri.replace("//", "//root:secret@"))
         assert (done.returncode, done.stdout.count(" PRIMARY ")) == (0, 3), done.stdout
         assert done.stdout.endswith("balancer on, nothing to do\n")
+
+
+@pytest.mark.workload
+def test_a_monitoring_user_sees_what_the_balancer_has_to_do(tmp_path) -> None:
+    with Cluster(tmp_path / "data", "--shards", "2", "--auth") as cluster:
+        cluster.client().admin.command("createUser", "root", pwd="secret", roles=["root"])
+        run = cluster.client(username="root", password="secret").admin.command
+        run("createUser", "watcher", pwd="secret", roles=["clusterMonitor"])
+        run("enableSharding", "d", primaryShard="shard0")
+        run("shardCollection", "d.c", key={"k": 1})
+        uri = cluster.uri.replace("//", "//watcher:secret@")
+        assert psdb_status(uri).stdout.endswith("balancer on, nothing to do\n")
+        run("balancerStop")
+        run("addShardToZone", "shard1", zone="far")
+        run("updateZoneKeyRange", "d.c", min={"k": 0}, max={"k": 5}, zone="far")
+        assert "d.c: some chunks are outside their zone" in psdb_status(uri).stdout
+
+
+@pytest.mark.workload
+def test_running_moves(tmp_path) -> None:
+    flags = "--shards", "2", "--setParameter", "enableTestCommands=1"
+    with Cluster(tmp_path / "data", *flags) as cluster, ThreadPoolExecutor() as pool:
+        client = cluster.client()
+        run = client.admin.command
+        run("enableSharding", "d", primaryShard="shard0")
+        run("shardCollection", "d.c", key={"k": 1})
+        client.d.c.insert_many([{"k": k} for k in range(10)])
+        client.d.other.insert_one({})
+        recipient = client.config.shards.find_one({"_id": "shard1"})["host"].rpartition("/")[2]
+
+        def check(command, delayed_step, text):
+            data = {"failCommands": [delayed_step], "failInternalCommands": True}
+            data |= {"blockConnection": True, "blockTimeMS": 5000}
+            with MongoClient(recipient) as shard:
+                shard.admin.command(
+                    "configureFailPoint", "failCommand", mode={"times": 1}, data=data
+                )
+            moving = pool.submit(run, command)
+            wait_until(lambda: text in psdb_status(cluster.uri).stdout, text, seconds=15)
+            moving.result()
+
+        check(
+            {"moveChunk": "d.c", "find": {"k": 0}, "to": "shard1"},
+            "_shardsvrReceiveEnd",
+            "d.c: moving the range from −∞ up to ∞ to shard1; documents copied: 10\n",
+        )
+        check(
+            {"reshardCollection": "d.c", "key": {"_id": 1}, "numInitialChunks": 2},
+            "_shardsvrReshardFinish",
+            "d.c: reshardCollection is running; documents copied: 10 of about 10\n",
+        )
+        check(
+            {"movePrimary": "d", "to": "shard1"},
+            "_shardsvrTakeCopies",
+            "d: movePrimary to shard1 is running",
+        )
+        assert psdb_status(cluster.uri).stdout.endswith("balancer on, nothing to do\n")
 
 
 def test_no_lag_without_a_log_and_no_uptime_when_stopped() -> None:

@@ -208,9 +208,13 @@ def kill_after(count, dbpath, flags):
     return [line[6:] for line in done.stdout.splitlines() if line.startswith("step: ")]
 
 
+def steps(auth):
+    return [*STEPS[:FINISHED], *["rename auth.required"] * auth, *STEPS[FINISHED:]]
+
+
 def interruptions():
-    usual = {(2, False), (FINISHED - 1, True), (FINISHED + 2, False), (len(STEPS) - 1, True)}
-    cases = [(count + 1, auth) for count in range(len(STEPS)) for auth in (False, True)]
+    usual = {(2, False), (FINISHED - 1, True), (FINISHED + 2, False), (len(STEPS), True)}
+    cases = [(count + 1, auth) for auth in (False, True) for count in range(len(steps(auth)))]
     return [case if case in usual else long(*case) for case in cases]
 
 
@@ -219,7 +223,7 @@ def interruptions():
 @pytest.mark.parametrize(("count", "auth"), interruptions())
 def test_the_same_command_finishes_a_growth_that_was_killed(data, count, auth):
     flags = (*GROW, *["--auth"] * auth)
-    assert kill_after(count, data, flags) == STEPS[:count]
+    assert kill_after(count, data, flags) == steps(auth)[:count]
     with pytest.raises(psdb.OpenError, match="multi-process cluster"):
         psdb.open(data)
     if count < FINISHED:
@@ -325,9 +329,26 @@ def test_flags_that_keep_the_servers_apart_are_refused_before_the_growth(data, t
 
 
 @pytest.mark.workload
-def test_the_growth_of_a_directory_without_data_says_so(tmp_path):
-    with Cluster(tmp_path / "mistyped", "--grow", "--routers", "2") as cluster:
-        assert "has no data to grow" in cluster.errors()
+def test_a_directory_without_data_does_not_grow(tmp_path):
+    done = run_psdb("up", "--dbpath", str(tmp_path / "mistyped"), "--port", "0", *GROW)
+    assert (done.returncode, "has no data to grow" in done.stderr) == (2, True)
+
+
+@pytest.mark.workload
+def test_growth_needs_room_for_the_copies(data):
+    # A sparse file stands for data of which the disk cannot hold another copy.
+    with (data / "shard0" / "large").open("wb") as file:
+        file.truncate(shutil.disk_usage(data).total)
+    done = run_psdb("up", "--dbpath", str(data), "--port", "0", *GROW)
+    assert done.returncode != 0
+    assert "lower --replicas" in done.stderr
+    assert not (data / "cluster.json").exists()
+    with Cluster(data, "--grow", "--routers", "2"):
+        pass
+    layout = (data / "cluster.json").read_bytes()
+    done = run_psdb("up", "--dbpath", str(data), "--port", "0", "--replicas", "2")
+    assert "lower --replicas" in done.stderr
+    assert (data / "cluster.json").read_bytes() == layout
 
 
 @pytest.mark.workload

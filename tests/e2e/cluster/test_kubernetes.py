@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 import yaml
@@ -14,12 +17,15 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
 from e2e.cluster.namespaces import ROOT, Network, why_not
+from e2e.cluster.up import Cluster
 from psdb.cli import options
 from psdb.launch.key_file import write_key
+from support.replication_kit import free_ports
 
 pytestmark = pytest.mark.workload
 
 MANIFEST = ROOT / "examples/kubernetes/psdb.yaml"
+GUIDE = ROOT / "docs/guides/containers.md"
 NOT_HERE = why_not()
 
 
@@ -84,6 +90,60 @@ def test_a_drained_node_takes_no_majority_and_caches_fit_the_memory_limits() -> 
         assert 2 * options.parse(container["command"][1:]).cacheSizeMB <= requested
 
 
+def test_a_rollout_outlasts_the_dns_cache_and_an_apply_meets_no_finished_job() -> None:
+    for one in manifests():
+        if one["kind"] == "StatefulSet":
+            assert one["spec"]["minReadySeconds"] > 30
+        if one["kind"] == "Job":
+            assert one["spec"]["ttlSecondsAfterFinished"] <= 60
+
+
+def test_the_upgrade_selects_every_server_and_the_routers_last() -> None:
+    kinds = ("StatefulSet", "Deployment")
+    parts = [one["metadata"]["labels"]["part"] for one in manifests() if one["kind"] in kinds]
+    assert f"for part in {' '.join(parts)};" in GUIDE.read_text()
+    assert (parts[0], parts[-1]) == ("config", "router")
+
+
+def test_no_probe_imports_psdb() -> None:
+    probes = [
+        probe
+        for one in manifests()
+        for container in one["spec"].get("template", {}).get("spec", {}).get("containers", ())
+        for name, probe in container.items()
+        if name.endswith("Probe")
+    ]
+    assert {probe["exec"]["command"][0] for probe in probes} == {"psdb-healthcheck"}
+    assert min(probe["periodSeconds"] for probe in probes) >= 10
+
+
+def test_the_guides_connection_string_keeps_cursors_and_transactions(tmp_path: Any) -> None:
+    (uri,) = re.findall(r"`(mongodb://\S+@psdb-router\S+)`", GUIDE.read_text())
+    address = urlsplit(uri)
+    service = next(one["spec"] for one in manifests() if one["metadata"]["name"] == "psdb-router")
+    assert service["sessionAffinity"] == "ClientIP"
+    assert {one["port"] for one in service["ports"]} == {27017, address.port}
+    assert options.parse(pods()["psdb-routers"]["command"][1:]).sharedPort == address.port
+
+    # The kernel spreads the connections to one port over both routers, as the Service does.
+    (port,) = free_ports(1)
+    cluster = Cluster(tmp_path / "data", "--routers", "2", "--sharedPort", str(port))
+    with cluster, MongoClient(f"mongodb://127.0.0.1:{port}/?{address.query}") as client:
+        orders = client.shop.orders
+        orders.insert_many({"_id": n, "sold": 0} for n in range(8))
+
+        def sell(key: int) -> None:
+            for _ in range(10):
+                assert len(list(orders.find(batch_size=2))) == 8
+                with client.start_session() as session, session.start_transaction():
+                    for _ in range(2):
+                        orders.update_one({"_id": key}, {"$inc": {"sold": 1}}, session=session)
+
+        with ThreadPoolExecutor(8) as threads:
+            list(threads.map(sell, range(8)))
+        assert orders.distinct("sold") == [20]
+
+
 @pytest.fixture
 def network(tmp_path: Any) -> Iterator[Network]:
     if NOT_HERE is not None:
@@ -98,6 +158,9 @@ def network(tmp_path: Any) -> Iterator[Network]:
 def test_a_router_is_ready_only_with_a_working_cluster(network: Network) -> None:
     for service in network.daemons():
         service.start()
+    for name in ("psdb-a-0.psdb-a", "psdb-routers"):
+        network[name].wait_answers()
+        assert not network[name].healthy()
     network["psdb-initiate"].run()
     for service in network.daemons():
         service.wait_healthy()

@@ -102,7 +102,7 @@ def test_add_and_remove(replica_set: Cluster, tmp_path: Path) -> None:
     path = tmp_path / "fourth"
     key = replica_set.dbpath / "cluster.key"
     arguments = ["shardsvr", "--replSet", "rs0", "--dbpath", str(path), "--keyFile", str(key)]
-    with Server(arguments, path) as server:
+    with Server([*arguments, "--noauth"], path) as server:
         host = f"127.0.0.1:{server.port}"
         added = last_json(
             mongosh(

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import signal
 import socket
-from contextlib import nullcontext
 
 import pytest
 
 from e2e.cluster.outages import OUTAGES, Cluster, another_shard, run_through
 from support.forking import start_psdb
-from support.releases import RELEASES, checkout_of
+from support.releases import LATEST, RELEASES, checkout_of
 from support.replication_kit import free_ports
 from support.servers import Launched, RawClient, Server
 from support.waiting import wait_until
@@ -41,8 +40,7 @@ def test_an_application_runs_through_an_outage(cluster, outage):
 
 @pytest.mark.parametrize("old", ["mongod", "mongos"])
 def test_routers_and_members_of_different_releases_work_together(old, tmp_path):
-    """An old router still needs the config primary, so it is only given healthy servers."""
-    release = checkout_of(RELEASES["0.8.0"], tmp_path)
+    release = checkout_of(RELEASES[LATEST], tmp_path)
 
     def make(arguments, *more):
         server = Launched(arguments, *more)
@@ -51,7 +49,7 @@ def test_routers_and_members_of_different_releases_work_together(old, tmp_path):
         return server
 
     with Cluster(tmp_path, make, SHORT_CACHE).running() as cluster:
-        for outage in OUTAGES if old == "mongod" else [lambda _: nullcontext()]:
+        for outage in OUTAGES:
             check(cluster, outage)
 
 

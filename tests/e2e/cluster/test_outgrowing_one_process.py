@@ -46,7 +46,7 @@ def outside_shard(stack, tmp_path):
 
 def restart_with_key(shard, dbpath):
     shard.stop()
-    shard.arguments += ["--keyFile", str(dbpath / "cluster.key")]
+    shard.arguments += ["--keyFile", str(dbpath / "cluster.key"), "--noauth"]
     shard.start()
 
 

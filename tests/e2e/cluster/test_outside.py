@@ -11,7 +11,6 @@ from pymongo import MongoClient
 
 from e2e.cluster.namespaces import ETC_NETNS, ROOT, Network, ip, why_not
 from psdb.launch.key_file import write_key
-from support.releases import RELEASES, checkout_of
 from support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.changes_network, pytest.mark.timeout(600)]
@@ -50,7 +49,7 @@ def cluster(directory, *, auth=False, wrappers=None):
     roles = {name: ["shardsvr", "--replSet=a", "--dbpath=/data/db"] for name in ("a1", "a2", "a3")}
     roles["config1"] = ["configsvr", "--replSet=config", "--dbpath=/data/db"]
     roles |= {name: ["router", *SETS[:2]] for name in ("router1", "router2")}
-    flags = ["--bind_ip_all", f"--keyFile={directory / 'key'}"]
+    flags = ["--bind_ip_all", f"--keyFile={directory / 'key'}", "--noauth"]
     specs = {
         name: {"command": [*(wrappers or {}).get(role[0], ()), *PSDB, *role, *flags]}
         for name, role in roles.items()
@@ -158,19 +157,6 @@ def test_a_forwarded_member_of_a_minority_is_not_advised_to_force(tmp_path):
             return "Run psdb status in the members' network" in text
 
         wait_until(advice, seconds=90)
-
-
-@pytest.mark.parametrize("role", ["router", "shardsvr"])
-def test_servers_of_the_release_before_the_relay(tmp_path, role):
-    wrappers = {role: checkout_of(RELEASES["0.6.0"], tmp_path)}
-    with cluster(tmp_path, wrappers=wrappers) as (network, uri):
-        assert roles_of(status(network["router2"], uri)) == ["up"] * 4
-        for report in (status(network["host"], uri), dashboard(network["host"], uri)):
-            assert set(map(str.lower, roles_of(report))) == {
-                "unknown" if role == "router" else "up"
-            }
-            assert ("later than version 0.6.0" in str(report)) == (role == "router")
-            assert "no primary" not in str(report)
 
 
 @pytest.mark.parametrize(("flag", "hostname", "expected"), [

@@ -67,7 +67,7 @@ def test_a_user_kills_their_own_queued_requests_over_tls(tmp_path):
     (key := tmp_path / "key").write_text("secret" * 10)
     key.chmod(0o600)
     words = ["shardsvr", "--replSet", "rs", "--dbpath", str(tmp_path / "data")]
-    words += ["--cacheSizeMB", "64", "--keyFile", str(key)]
+    words += ["--cacheSizeMB", "64", "--keyFile", str(key), "--noauth"]
     words += [
         "--tlsMode",
         "allowTLS",

@@ -107,7 +107,6 @@ def test_a_download_is_edited_and_merged(page: Page, db: Database[Any]) -> None:
     table = page.dashboard.send("POST", "/api/download", body)[2]
     page.open("c")
     page.drop("c.csv", table.replace(b"1.50", b"2.50"))
-    page.wait("dialog .notice:has-text('--columnType at=date')")
     page.choose("mode", "Merge into matches")
     page.wait("dialog .notice:has-text('Up to 1 stored document will be changed')")
     page.confirm()

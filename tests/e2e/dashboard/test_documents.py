@@ -195,6 +195,8 @@ def test_opening_a_link_does_not_write(page: Page, server: Server, db: Database[
     db.source.insert_one({})
     with Dashboard(server.uri, "--allowWrites") as writing:
         other = Page(page.browser, writing)
+        other.visit(writing.edit_url)
+        other.wait(".cluster")
         other.open("source", query="[{$out: 'copy'}]")
         assert "only when you press Run" in other.text(".result .error")
         assert db.list_collection_names() == ["source"]
@@ -235,6 +237,18 @@ def test_a_dropped_file_is_previewed_and_imported(page: Page, db: Database[Any])
         {"Name": "Lampe", "Preis (EUR, netto)": 12.5, "PLZ": "01067", MARKUP: "a"},
         {"Name": "Tür", "Preis (EUR, netto)": 3, "PLZ": "80331", MARKUP: "b"},
     ]
+
+
+def test_the_options_settle_the_doubts_of_an_import(page: Page, db: Database[Any]) -> None:
+    page.open("c")
+    page.drop("sales.csv", b"day,n\n1/2/2024,10\n3/4/2024,20\n5/6/2024,\nTotal,30\n")
+    page.wait("dialog .preview .error:has-text('--totals')")
+    page.browser.does("await page.selectOption('dialog [name=totals]', value)", "skip")
+    page.wait("dialog .preview .error:has-text('--dateOrder')")
+    page.browser.does("await page.selectOption('dialog [name=dateOrder]', value)", "dmy")
+    page.wait("dialog .documents")
+    page.confirm()
+    assert [(one["day"].month, one["n"]) for one in db.c.find()] == [(2, 10), (4, 20), (6, None)]
 
 
 def test_import_reports_bad_files_and_lost_documents(

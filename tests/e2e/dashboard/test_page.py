@@ -117,7 +117,7 @@ def test_a_running_operation_is_stopped(
         button = "tr:has-text('long one') button"
         browser.does("await page.goto(value)", dashboard.url)
         browser.waits_for(f"{button}:disabled")
-        browser.does("await page.goto(value)", writing.url)
+        browser.does("await page.goto(value)", writing.edit_url)
         browser.does("await page.locator(value).click()", f"{button}:enabled")
         wait_until(lambda: ended, "the operation has ended", seconds=10)
     thread.join()

@@ -36,7 +36,7 @@ def test_the_pytest_examples_pass(tmp_path: Path) -> None:
     sections = {
         "README.md": "In tests",
         "docs/guides/pytest.md": "A first test",
-        "docs/guides/migrating-from-mongomock.md": "Keep tests isolated",
+        "docs/guides/migrating-from-mongomock.md": "Change the import",
     }
     for number, (page, heading) in enumerate(sections.items()):
         (example,) = blocks(page, "python", heading)

@@ -12,7 +12,6 @@ network.
 
 | fixture | content |
 |---|---|
-| command-line | no data directory, only the accepted flags, options and parameters |
 | one-process | `psdb up`, shut down cleanly |
 | killed | `psdb up`, killed during a checkpoint; several segments, compacted files |
 | processes | `psdb up --replset rs0 --replicas 2`, shut down cleanly |
@@ -465,17 +464,7 @@ def processes(release: Release, scratch: Path, target: Path) -> None:
     keep(target, directory, described)
 
 
-def command_line(release: Release, scratch: Path, target: Path) -> None:
-    """Record the accepted flags, options and parameters. This fixture has no data directory."""
-    command = [release.python, str(HERE / "command_line.py")]
-    done = subprocess.run(command, cwd=scratch, check=True, capture_output=True, text=True)
-    found = json.loads(done.stdout)
-    target.mkdir(parents=True, exist_ok=True)
-    (target / "command-line.json").write_text(laid_out(found) + "\n", encoding="utf-8")
-
-
 FOLDERS: dict[str, Callable[[Release, Path, Path], None]] = {
-    "command-line": command_line,
     "killed": killed,
     "one-process": one_process,
     "processes": processes,

@@ -70,7 +70,7 @@ def test_each_tool(tmp_path, monkeypatch, release, kind, condition):
         script = "db.getSiblingDB('shop').indexed.countDocuments()"
         assert tool("shell", "--dbpath", path, "--eval", script).stdout.strip() == str(count)
         with Dashboard(f"--dbpath={path}") as dashboard:
-            wait_until(lambda: "'shop'" in repr(dashboard.ask("databases")), seconds=60)
+            wait_until(lambda: "'shop'" in repr(dashboard.edit("databases")), seconds=60)
             check_contents(stored, path)
         tool("journal", "--dbpath", path)
         tool("repair", "--dbpath", path, "--dry-run")

@@ -25,10 +25,14 @@ from psdb_configsvr.server import ConfigServer
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
 from psdb_server.peers.shards import connect_over_network
+from psdb_shardsvr.change_streams.events import changes_of
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
+from psdb_store.log.entry import LogEntry
+from psdb_store.log.segments import FORMAT, WITH_SPANS, entry_format, entry_index, entry_term
 from psdb_store.options import StoreOptions
 from psdb_wire.server import Server as Listener
+from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 from psdb_world.ports import World
 from sim.client import ConnectionLost, SimClient
 from sim.cluster import SimNode
@@ -157,6 +161,10 @@ def member_of(name: str) -> Callable[[World], Member]:
     return lambda world: Member(world, MEMBER_COMMANDS, options, "/data")
 
 
+def standalone(world: World) -> Member:
+    return Member(world, MEMBER_COMMANDS, {}, "/data")
+
+
 def router(world: World) -> Router:
     host = f"config/{SHARDED['config']}:{PORT}"
     return Router(
@@ -216,6 +224,86 @@ def test_a_replica_set(release: str) -> None:
         await site.restart()
         assert await contents(await site.primary(SET)) == before
         await site.until(agree)
+
+    run(site.loop, script())
+
+
+def entries_on(node: SimNode) -> dict[tuple[int, int], bytes]:
+    """Return the lines of a member's log entries, by term and index."""
+    files = node.machine.disk.files()
+    lines = [
+        line
+        for path in sorted(files)
+        if path.startswith("/data/journal/")
+        for line in files[path].splitlines()
+        if b'"index":' in line[:30]
+    ]
+    return {(entry_term(line), entry_index(line)): line for line in lines}
+
+
+@pytest.mark.sweep("c3f0074-standalone")
+@pytest.mark.parametrize("way", ["election", "force", "standalone"])
+@pytest.mark.parametrize("release", RELEASES)
+def test_an_old_log_continues_in_the_current_format(release: str, way: str) -> None:
+    site = Site(Stored(release, "replica-set"))
+    hosts = SET if way == "election" else SET[:1]
+    for host in hosts:
+        site.add(host, standalone if way == "standalone" else member_of("rs0"), f"{host}/")
+    stored = {key: line for node in site.nodes for key, line in entries_on(node).items()}
+
+    async def is_replicated() -> bool:
+        return len({max(entries_on(node)) for node in site.nodes}) == 1
+
+    async def script() -> None:
+        await site.start()
+        if way == "force":
+            config = {
+                "_id": "rs0",
+                "version": 9,
+                "members": [{"_id": 0, "host": f"{SET[0]}:{PORT}"}],
+            }
+            await ask_for(site.ask(SET[0]), "admin", {"replSetReconfig": config, "force": True})
+        await use(await site.primary(hosts))
+        await site.until(is_replicated)
+        for node in site.nodes:
+            entries = entries_on(node)
+            old = entries.keys() & stored.keys()
+            assert old
+            assert all(entries[key] == stored[key] for key in old)
+            assert {entry_format(entries[key]) for key in entries.keys() - old} == {FORMAT}
+
+    run(site.loop, script())
+
+
+@pytest.mark.sweep("8f3741f")
+@pytest.mark.parametrize("release", RELEASES)
+def test_stored_entries_keep_their_times(release: str) -> None:
+    """Clients hold resume tokens and oplog positions that the release derived from these lines."""
+    site = Site(Stored(release, "replica-set"))
+    for host in SET:
+        site.add(host, member_of("rs0"), f"{host}/")
+    entries = map(LogEntry.parse, entries_on(site.nodes[0]).values())
+    entry = next(
+        one
+        for one in entries
+        if one.kind == "write" and [effect.op for effect in one.effects][:3] == ["u"] * 3
+    )
+    time, count = timestamp_to_int(entry.time), len(entry.effects)
+    following = next(entries).span.first
+    has_spans = entry.format >= WITH_SPANS
+    times = range(time - count + 1, time + 1) if has_spans else range(time, time + count)
+    events = [change.time for change in changes_of(entry)]
+    assert events == (list(times) if has_spans else [time] * count)
+
+    async def script() -> None:
+        await site.start()
+        ask = await site.primary(SET)
+        for at, effect in zip(times, entry.effects, strict=True):
+            if at >= following:  # version 0.1.0 left no timestamps free for the further effects
+                break
+            find = {"find": "oplog.rs", "filter": {"ts": int_to_timestamp(at)}}
+            (found,) = (await ask_for(ask, "local", find))["cursor"]["firstBatch"]
+            assert found["o2"] == effect.document_key
 
     run(site.loop, script())
 

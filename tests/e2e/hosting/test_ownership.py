@@ -15,6 +15,7 @@ import pytest
 import psdb
 from psdb.container import entrypoint, user
 from psdb.launch import data_directory
+from psdb.launch.key_file import write_key
 from support.forking import run_psdb
 from support.replication_kit import free_ports
 
@@ -84,6 +85,21 @@ def test_a_refused_volume_keeps_its_owner(enter, volume, capsys, damage, flags, 
     assert enter("mongod", "--dbpath", volume, *flags) == (code, False)
     assert message in capsys.readouterr().err
     assert {path: one.st_ctime_ns for path, one in status(volume).items()} == before
+
+
+@pytest.mark.parametrize(("owner", "uid"), [(0, 999), (999, 999), (10001, 10001), (1234, 999)])
+def test_a_key_that_the_volumes_user_cannot_read_is_refused(
+    enter, volume, monkeypatch, capsys, owner, uid
+):
+    monkeypatch.setattr(user, "_image_users", lambda: [user.User(999, 999), user.User(10001, 999)])
+    subprocess.run(["chown", "-R", str(owner), volume], check=True)
+    write_key(key := volume.with_name("key"), os.urandom)
+    line = ("mongod", "--dbpath", volume, "--keyFile", key)
+    assert enter(*line) == (2, False)
+    assert {one.st_uid for one in status(volume).values()} == {owner}
+    subprocess.run(capsys.readouterr().err.split("`")[1].split(), check=True)
+    assert enter(*line) == (0, True)
+    assert {one.st_uid for one in status(volume).values()} == {uid}
 
 
 def test_only_a_tool_that_may_write_takes_over_a_volume(enter, volume):

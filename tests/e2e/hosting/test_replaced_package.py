@@ -10,7 +10,7 @@ import sys
 
 import pytest
 from pymongo import MongoClient
-from pymongo.errors import OperationFailure
+from pymongo.errors import ExecutionTimeout, OperationFailure
 
 import psdb
 from e2e.cluster.up import Cluster
@@ -61,6 +61,8 @@ def use_everything(client):
     assert db.c.aggregate([group]).next()["sum"] == 10
     assert [doc["_id"] for doc in db.c.find({"$where": "this._id > 3"})] == [4]
     assert db.c.count_documents({"text": "word 1"}, collation={"locale": "en", "strength": 1}) == 1
+    local = {"$dateFromParts": {"year": 1962, "month": 7, "timezone": "Europe/Oslo"}}
+    assert db.c.find_one({}, {"at": local})["at"].hour == 22
     db.c.create_index([("text", "text")])
     assert db.c.count_documents({"$text": {"$search": "words"}}) == 5
     with client.start_session() as session, session.start_transaction():
@@ -82,6 +84,23 @@ def test_the_default_server(site, tmp_path):
         overwrite(site)
         use_everything(client)
     assert server.stop() == 0
+
+
+@pytest.mark.workload
+def test_scripts_run_after_the_temporary_directory_is_emptied(site, tmp_path, monkeypatch):
+    (temporary := tmp_path / "temporary").mkdir()
+    monkeypatch.setenv("TMPDIR", str(temporary))
+    server = Server.up(tmp_path / "data")
+    server.program = PROGRAM
+    with server, MongoClient(server.uri) as client:
+        overwrite(site)
+        client.shop.c.insert_one({})
+        assert client.shop.c.find_one({"$where": "true"})
+        with pytest.raises(ExecutionTimeout):  # which ends the worker
+            client.shop.c.find_one({"$where": "while (true) {}"}, max_time_ms=200)
+        for entry in temporary.iterdir():
+            shutil.rmtree(entry)
+        assert client.shop.c.find_one({"$where": "true"})
 
 
 @pytest.mark.long

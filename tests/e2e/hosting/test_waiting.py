@@ -14,7 +14,8 @@ from psdb.container import initdb
 from psdb.launch import activity
 from psdb.launch.ports import Ports
 from psdb.testserver import deployment
-from psdb.testserver.deployment import Deployment, DeploymentError, Spec
+from psdb.testserver.control_service import DeploymentError
+from psdb.testserver.deployment import Deployment, Spec
 
 pytestmark = pytest.mark.slow
 

@@ -1,6 +1,8 @@
 """Backups and point-in-time recovery of clusters of real processes, as the guides describe them."""
 
 import shlex
+import subprocess
+import sys
 from contextlib import ExitStack
 
 import pytest
@@ -118,7 +120,7 @@ def assert_copy_is_refused(backup, root, client):
 def test_a_cluster_with_authentication(tmp_path):
     (key := tmp_path / "key").write_text("thekeyofthiscluster")
     key.chmod(0o600)
-    original = ByHand(tmp_path / "old", flags=("--keyFile", str(key)))
+    original = ByHand(tmp_path / "old", flags=("--keyFile", str(key), "--noauth"))
     with original.running() as client:
         original.initiate()
         client.admin.command("createUser", "root", pwd="p", roles=["root"])
@@ -162,8 +164,13 @@ def test_an_external_shard_is_used_only_once_it_is_confirmed(tmp_path):
             client.admin.command(add)
             client.away.c.insert_one({})
             client.here.c.insert_one({})
+            good("backup", str(tmp_path / "whole"), "--uri", server.uri)
             client.admin.command("movePrimary", "away", to="far")
-            assert "far was skipped" in good("backup", str(tmp_path / "b"), "--uri", server.uri)
+            code, said = tool("backup", str(tmp_path / "b"), "--uri", server.uri)
+            assert (code, "external shard far: away\n" in said) == (1, True)
+            good("backup", str(tmp_path / "c"), "--uri", server.uri, "--skipExternalShards")
+        code, said = tool("backup", str(tmp_path / "d"), "--dbpath", str(tmp_path / "old"))
+        assert (code, "--skipExternalShards" in said) == (1, True)
         restore = ("restore", str(tmp_path / "b"), "--dbpath")
         refused = tool(*restore, str(tmp_path / "new"), "--externalShard", "near")
         assert "no external shard near" in refused[1]
@@ -182,16 +189,20 @@ def test_an_external_shard_is_used_only_once_it_is_confirmed(tmp_path):
 
 
 @pytest.mark.long
-def test_a_cluster_of_the_last_release(tmp_path):
+def test_a_cluster_whose_log_has_no_causal_times(tmp_path):
     old, backup = tmp_path / "old", str(tmp_path / "backup")
-    original = ByHand(old, wrapper=checkout_of("69fc1042", tmp_path))
+    release = checkout_of("69fc1042", tmp_path)
+    original = ByHand(old, wrapper=release)
     directories = [str(old / name) for name in SETS]
     listing = ["journal", *(word for path in directories for word in ("--dbpath", path))]
     replay = [word for path in directories for word in ("--replayFrom", path)]
     with original.running() as client:
         original.initiate()
         fill(client)
-        good("backup", backup, "--uri", original.router.uri)
+        tool_of_release = [*release, sys.executable, "-m", "psdb"]
+        subprocess.run(
+            [*tool_of_release, "backup", backup, "--uri", original.router.uri], check=True
+        )
         assert_copy_is_refused(backup, tmp_path / "careless", client)
         client.shop.o.update_many({}, {"$set": {"w": 1}})
         old_id = cluster_id(client)

@@ -173,8 +173,20 @@ def test_the_dashboard(tmp_path):
     with psdb.open(tmp_path) as client:
         fill(client)
     with Dashboard(f"--dbpath={tmp_path}") as dashboard:
-        wait_until(lambda: "'test'" in repr(dashboard.ask("databases")), seconds=20)
+        wait_until(lambda: "'test'" in repr(dashboard.edit("databases")), seconds=20)
     assert not (tmp_path / "embedded.json").exists()
+
+
+def test_the_backup_of_a_directory_that_is_in_use(tmp_path):
+    data, backup = tmp_path / "data", tmp_path / "backup"
+    with psdb.open(data) as client:
+        fill(client)
+        assert tool("backup", backup, "--dbpath", data).returncode == 0
+    assert export(backup) == CURRENT
+    assert not (backup / "auth.required").exists()
+    with Server.up(data):
+        refused = tool("backup", tmp_path / "other", "--dbpath", data)
+    assert (refused.returncode, "give its address instead" in refused.stderr) == (1, True)
 
 
 @pytest.mark.parametrize("role", ["up", "shardsvr"])
@@ -246,5 +258,5 @@ def test_a_second_name_of_a_directory_does_not_displace_its_files(tmp_path):
 
 def test_an_empty_import_creates_a_database(tmp_path):
     for command in ("import", "export"):
-        done = tool(command, "--dbpath", tmp_path / "new", "-d", "shop", "-c", "items")
+        done = tool(command, "--dbpath", tmp_path / "new", "-c", "items", "--allowEmpty")
         assert (done.returncode, done.stdout) == (0, ""), done.stderr

@@ -132,15 +132,10 @@ def test_every_command(server: Server) -> None:
 
 
 @pytest.mark.workload
-def test_errors_do_not_end_the_shell(server: Server) -> None:
-    done = typed(
-        server, "read 1", "show nonsense", "use a", "read 1", "insert 5", "query {", "use b.c"
-    )
-    assert done.returncode == 1
-    failure = done.stderr.splitlines()
-    assert (len(failure), failure[2], failure[-1]) == (7, "using test.a", "using b.c")
-    assert "choose a collection first" in failure[0]
-    assert "expected show dbs" in failure[1]
+def test_a_failed_command_ends_a_piped_script(server: Server) -> None:
+    done = typed(server, "use b.c", "show nonsense", "print(1)")
+    assert (done.returncode, done.stdout) == (1, "")
+    assert "stdin, line 2: CommandError: expected show dbs" in done.stderr
 
 
 @pytest.mark.workload
@@ -217,12 +212,13 @@ def test_statements_as_in_mongosh(server: Server) -> None:
 
 
 @pytest.mark.workload
-def test_a_cursor_is_shown_in_pages(server: Server) -> None:
+def test_a_script_shows_a_whole_cursor(server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.paged.c.insert_many({"_id": n} for n in range(25))
     lines = typed(server, "db.c.find()", "it", "db.c.find().toArray()", path="paged").stdout
     rows = [f'{{"_id": {n}}}' for n in range(25)]
-    assert [line for line in lines.splitlines() if "`it`" not in line] == 2 * rows
+    assert lines.splitlines() == 2 * rows
+    assert shell(f"{server.uri}paged", "--eval", "db.c.find()").stdout.count("_id") == 25
 
 
 @pytest.mark.workload
@@ -266,9 +262,8 @@ def test_escaped_characters_parse_back() -> None:
     assert json.loads(format_json(text)) == text
 
 
-def test_an_update_with_a_filter_reads_old_dates(server: Server) -> None:
+def test_the_commands_read_dates_as_javascript_does(server: Server) -> None:
     with MongoClient(server.uri) as client:
-        client.old_dates.c.insert_one({"_id": 1, "b": [["ax"], ["y"]]})
-        change = '{$set: {v: Date(5)}, $pull: {b: {$elemMatch: {$regex: "^a"}}}}'
-        typed(server, "use old_dates.c", f"update 1 {change}")
-        assert client.old_dates.c.find_one({"v": DatetimeMS(5)})["b"] == [["y"]]
+        done = typed(server, "use dates.c", "insert {v: new Date(5)}", "insert {v: Date(6)}")
+        assert "write new Date" in done.stderr
+        assert [row["v"] for row in client.dates.c.find()] == [DatetimeMS(5).as_datetime()]

@@ -30,6 +30,13 @@ def value(*words):
     return json.loads(done.stdout)
 
 
+def test_an_ipv6_address(tmp_path):
+    with Server(["shardsvr", "--ipv6", "--dbpath", str(tmp_path)], tmp_path) as server:
+        for host in ("::1", "[::1]", f"[::1]:{server.port}"):
+            assert value("--host", host, "--port", server.port, "d", "db.getName()") == "d"
+        assert value(f"[::1]:{server.port}/d", "db.getName()") == "d"
+
+
 def test_the_helpers_and_options_of_a_replica_set(tmp_path):
     with Replicas(tmp_path, 2) as replicas:
         first, second = replicas.hosts

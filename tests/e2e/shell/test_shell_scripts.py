@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from contextlib import closing
+from contextlib import closing, nullcontext, suppress
 
 import pytest
 from bson import Int64, Regex
@@ -40,6 +40,16 @@ COPIES = (
     """{ const o = {async add(c) { db[c].insertOne({_id: 1}) }}
     Promise.any([o.add('c'), o.add('archive')]) }""",
     "(async () => { copy(); sleep(1); db.c.deleteMany({}) })()",
+    "(async () => { await 0; copy(); sleep(20); db.c.deleteMany({}) })()",
+    "(async () => { await 0; copy(); while (!db.archive.count()) sleep(1); db.c.drop() })()",
+    "{ const wait = () => sleep(20); setTimeout(() => { copy(); wait(); db.c.drop() }) }",
+    "Promise.resolve().then(() => { copy(); sleep(20); db.c.drop() })",
+    """async function slowCopy() { await 0; sleep(5); sleep(5); copy() }
+    { slowCopy(); (async () => { await 0; sleep(500); db.c.drop() })() }""",
+    "{ slowCopy() }",
+    "Promise.all(Array.from({length: 3000}, async () => { await 0; sleep(1) })).then(copy)",
+    "class A {} class B extends A {} const b = new B()\nif (b instanceof B) copy()",
+    "class C{}function g(){return C}if(g){}let h=g\nif (h() === C) copy()",
     "const added = add('c')\nadded.catch(() => add('archive'))",
     "{ const tried = add('c'); fs.existsSync('a'); tried.catch(() => add('archive')) }",
     """Promise.allSettled(['c', 'archive'].map(c => new Promise((resolve, reject) => {
@@ -74,15 +84,18 @@ def test_text_that_is_not_reached_has_no_effect(piped):
         "if (true) 1;\n// why\nelse\ndb.c.drop()", "1 // one; db.c.drop()", "'a; clear;'",
         "false\n&& db.c.drop()", "db.c\n// first\n.explain()\n.deleteMany({})",
         "for (; false; db.c.drop());", "/; clear;/", "({\nclear\n: 1})", "read a/*(",
+        "'{} clear'", "/a{1}clear/", "1 // {} clear", "do {} while (false)",
         "function f() {\n" + "  db.c.drop();\n" * 200 + "clear\n}\nread 1",
         "let clear = [1]\nclear\nclear [0]\nclear\n.length\nclear = 2",
     ):  # fmt: skip
-        piped.run(text)
+        with suppress(ScriptError) if "read" in text else nullcontext():
+            piped.run(text)
         assert piped.db.c.count_documents({}) == 1, text
 
 
 @pytest.mark.parametrize(
-    "text", ["export default {\nclear\n}", "db.c.find({", "if (1) { use a }", "await f()"]
+    "text",
+    ["export default {\nclear\n}", "db.c.find({", "if (1) { use a }", "await f()", "a = {} b = 1"],
 )
 def test_a_syntax_error_runs_nothing(text):
     with pytest.raises(ScriptError, match=r"line 3: SyntaxError.*nothing was run"):
@@ -145,6 +158,13 @@ ERRORS = {
     "'a10'.localeCompare('a9', 'en-US', {numeric: true})": "try mongosh",
     "Long.fromString('10', 16)": "a radix",
     "(function f() { f() })()": "call stack",
+    "insert {_id: 1}": "E11000",
+    "delete_doc 2": "has no document",
+    "use my shop": "expected one name",
+    "clear other": "expected no argument",
+    "exit 1": "expected no argument",
+    "(async () => { await 0; main(); sleep(20); db.c.drop() })()": "TypeError",
+    "{ setTimeout(() => sleep(50)); setTimeout(() => { sleep(99); db.c.drop() }) }": "overlapping",
     "db = 5": "only be set to a database",
 }
 
@@ -153,7 +173,7 @@ ERRORS = {
 def test_an_uncaught_error_ends_the_script_with_its_line(piped, as_file):
     for line, message in ERRORS.items():
         with pytest.raises(ScriptError, match="stdin, line 3: ") as raised:
-            piped.run(f"query {{\n}}\n{line}\ndb.c.drop()\nclear", as_file=as_file)
+            piped.run(f"use scripted.c; query {{\n}}\n{line}\ndb.c.drop()\nclear", as_file=as_file)
         assert message in str(raised.value)
         assert list(piped.db.c.find()) == [{"_id": 1}], line
 
@@ -203,6 +223,8 @@ VALUES = {
     "[async a => 1, async (a, {b = 1}, c = 1, d) => 1].map(f => f.length)": [1, 2],
     "[async function (a, ...b) {}.length, String(async (a, b,) => 1)]": [1, "async (a, b,) => 1"],
     "(async function f(n) { return n && 1 + await f(n - 1) })(1000)": 1000,
+    "(async sleep => { await 0; return [sleep(1) || 2, typeof sleep(3)] })(n => n)": [1, "number"],
+    "String(async () => { if (!sleep(1)) sleep(2) })": "async () => { if (!sleep(1)) sleep(2) }",
     "Promise.race([Promise.resolve('done'), 'pending'])": "done",
     """(async () => { try { for await (const n of (async function* () { throw 7 })()); }
     catch (e) { return e } })()""": 7,
@@ -268,9 +290,8 @@ def test_messages_do_not_mix_with_json(piped, capsys):
     piped.db.c.insert_many({"_id": n} for n in range(2, 22))
     piped.run("use c\nquery\ndb = db.getSiblingDB('scripted')\ndb.c.find()")
     output, messages = capsys.readouterr()
-    assert [json.loads(line)["_id"] for line in output.splitlines()] == [*range(1, 21)] * 2
+    assert [json.loads(line)["_id"] for line in output.splitlines()] == [*range(1, 22)] * 2
     assert "warning: db is now the database c" in messages
-    assert "Type `it` for more" in messages
 
 
 def test_every_method_in_the_manual_exists(piped, capsys):
@@ -283,30 +304,54 @@ def test_every_method_in_the_manual_exists(piped, capsys):
         assert capsys.readouterr().out == '"function"\n', name
 
 
-def test_there_is_no_db_after_a_failed_use(piped):
+def test_a_terminal_continues_and_has_no_selection_after_a_failed_use(piped, capsys):
+    piped.session.is_interactive = True
     with pytest.raises(ScriptError, match="`use` has failed"):
-        piped.run("db\nuse my shop\ndb.c.drop()")
+        piped.run("db\nuse my shop\nclear\ndb.c.drop()")
+    assert "choose a collection first" in capsys.readouterr().err
     assert piped.db.c.count_documents({}) == 1
 
 
+def test_a_failed_command_ends_a_file_that_a_terminal_loads(piped, tmp_path):
+    piped.session.is_interactive = True
+    (script := tmp_path / "move.js").write_text("insert {_id: 1}\ndelete_doc 1")
+    with pytest.raises(ScriptError, match=r"move\.js, line 1"):
+        piped.run(f"load({json.dumps(str(script))})")
+    assert piped.db.c.count_documents({}) == 1
+
+
+def test_creating_what_exists_is_no_failure(piped):
+    piped.run("use other\ncreate c\nit\nclear // all")
+    assert piped.db.c.count_documents({}) == 0
+
+
+def test_a_terminal_shows_a_cursor_in_pages(piped, capsys):
+    piped.session.is_interactive = True
+    piped.db.c.insert_many({"_id": n} for n in range(2, 26))
+    for text, count in (("db.c.find()", 20), ("it", 5), ("query", 20)):
+        piped.engine.run(translate("", text), "mongosh", shows_each=True)
+        assert capsys.readouterr().out.count("_id") == count
+
+
 def test_a_failed_command_takes_only_its_own_lines(piped):
+    piped.session.is_interactive = True
     piped.run("insert {\n_id: ObjectId('x'),\nread: 1\n}\ninsert {\ninsert [{\n_id: 2.0}]\n1")
     assert list(map(repr, piped.db.c.distinct("_id"))) == ["1", "2.0"]
 
 
 def test_the_arguments_of_commands_are_not_javascript(piped):
     piped.run("""insert [{_id: ".env"}, {_id: "(a)"}]
-        delete_doc (a)
+        delete_doc "(a)"
         query
         /*====*/
-        update .env {r: {$regex: "a", $options: "i"}}""")
+        update ".env" {r: /a/i}""")
     assert list(piped.db.c.find()) == [{"_id": 1}, {"_id": ".env", "r": Regex("a", "i")}]
 
 
 def test_update_stores_a_regex_beside_a_condition_with_one(piped):
     piped.run("""update 1 {rows: [["Ab"], ["c"]]}
         update 1 {$pull: {rows: {$elemMatch: {$regex: "^a", $options: "i"}}},
-                  $set: {r: {$regex: "x", $options: "m"}}}""")
+                  $set: {r: /x/m}}""")
     assert piped.db.c.find_one() == {"_id": 1, "rows": [["c"]], "r": Regex("x", "m")}
 
 

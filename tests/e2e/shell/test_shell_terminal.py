@@ -6,8 +6,10 @@ import os
 import select
 import signal
 import subprocess
+from contextlib import contextmanager
 
 import pytest
+from prompt_toolkit.history import FileHistory
 from pymongo import MongoClient
 
 from support.shells import SHELL
@@ -43,15 +45,21 @@ def items(server):
 
 @pytest.fixture
 def terminal(server, tmp_path):
+    with opened(server, tmp_path, "dumb") as one:
+        yield one
+
+
+@contextmanager
+def opened(server, home, kind):
     ours, theirs = os.openpty()
-    env = os.environ | {"HOME": str(tmp_path), "TERM": "dumb"}
+    env = os.environ | {"HOME": str(home), "TERM": kind}
     streams = dict.fromkeys(("stdin", "stdout", "stderr"), theirs)
     command = [*SHELL, f"{server.uri}pasted"]
     with subprocess.Popen(command, env=env, start_new_session=True, **streams) as process:
         try:
-            opened = Terminal(ours, process)
-            opened.type("")
-            yield opened
+            shell = Terminal(ours, process)
+            shell.type("", until="pasted>")
+            yield shell
         finally:
             process.kill()
             os.close(ours)
@@ -59,7 +67,7 @@ def terminal(server, tmp_path):
 
 
 def test_tab_and_pasted_lines(terminal, items):
-    terminal.type("db.li\tcountD\t)\r", until="3\r\npasted> ")  # libedit repeats the prompt earlier
+    terminal.type("db.li\tcountD\t)\r", until="3\r\npasted> ")
     paste = "db['line-items'].find()\r\t\t.sort({_id: \t-1})\r\t.limit(1)\r"
     assert "[ { _id: 2 } ]" in terminal.type(paste)
     assert "line 2: ReferenceError" in terminal.type("1\rcopy()\rdb['line-items'].drop()\r")
@@ -92,7 +100,31 @@ def test_the_history_omits_passwords(terminal, tmp_path):
     terminal.type("db.auth('a', 'hunter2')\r")
     terminal.type("exit\r", until="\n")
     assert terminal.process.wait(60) == 0
-    assert (tmp_path / ".psdb_history").read_text().removeprefix("_HiStOrY_V2_\n") == "exit\n"
+    assert list(FileHistory(tmp_path / ".psdb_history").load_history_strings()) == ["exit"]
+    assert (tmp_path / ".psdb_history").stat().st_mode & 0o077 == 0
+
+
+def test_two_shells_share_the_history_and_recall_a_paste_whole(server, tmp_path):
+    with opened(server, tmp_path, "xterm") as one, opened(server, tmp_path, "xterm") as two:
+        one.type("\x1b[200~40 +\r2\x1b[201~\r", until="42")
+        two.type("6 * 9\r", until="54")
+    with opened(server, tmp_path, "xterm") as third:
+        third.type("\x1b[A\x1b[A\r", until="42")
+
+
+def test_no_key_of_the_editor_stores_a_password(server, tmp_path):
+    with opened(server, tmp_path, "xterm") as shell:
+        shell.type("user = {pwd: 'hunter2'}; 6 * 7\x0f", until="42\r\n")  # Ctrl-O runs a line too
+    assert "hunter2" not in (tmp_path / ".psdb_history").read_text()
+
+
+@pytest.mark.parametrize("home", ["", "missing"])
+def test_enter_runs_the_line_that_a_search_has_found(server, tmp_path, home):
+    with opened(server, tmp_path / home, "xterm") as shell:
+        for line, result in [("6 * 7", 42), ("6 * 9", 54)]:
+            shell.type(f"{line}\r", until=f"{result}\r\n\x1b[")  # the editor has the terminal again
+        shell.type("\x127", until="i-search")
+        shell.type("\r", until="42\r\n")
 
 
 @pytest.mark.parametrize("is_busy", [False, True])

@@ -7,7 +7,8 @@ from base64 import b64decode, b64encode
 
 import bson
 import pytest
-from pymongo import MongoClient
+from pymongo import InsertOne, MongoClient
+from pymongo.errors import PyMongoError
 
 from e2e.cluster.up import Cluster
 from integration.access.conftest import deployment, logged_in
@@ -107,10 +108,78 @@ def test_the_oplog_hides_the_password_of_an_external_shard(tmp_path):
             config.admin.command("replSetInitiate", settings)
             wait_until(lambda: config.admin.command("hello")["isWritablePrimary"])
             config.admin.command("addShard", engine.members[0], user="far", pwd="far secret")
-            assert config.config["system.shardLogins"].find_one()["login"]["pwd"] == "far secret"
+            assert code_of(config.config["system.shardLogins"].find_one) == 13
             oplog = b"".join(map(bson.encode, config.local["oplog.rs"].find()))
     assert b"config.shards" in oplog
     assert b"far secret" not in oplog
+
+
+@pytest.mark.workload
+def test_no_client_of_an_open_server_gets_the_password_of_an_external_shard(tmp_path):
+    name = "system.shardLogins"
+    join = {"$lookup": {"from": name, "pipeline": [], "as": "all"}}
+    walk = {"from": name, "startWith": "$host", "connectFromField": "x", "connectToField": "_id"}
+    with Standalone() as far, Server.up(tmp_path / "data", "--slowms", "0") as server:
+        far.client().admin.command("createUser", "far", pwd="far secret", roles=["root"])
+        with MongoClient(server.uri) as client:
+            login = {"user": "far", "pwd": "far secret", "foreign": True}
+            client.admin.command("addShard", far.members[0], **login)
+            commands = [
+                *[{"find": name}, {"find": name, "filter": {"_id": far.members[0]}}] * 3,
+                {"distinct": name, "key": "login.pwd"},
+                {"count": name, "query": {"login.pwd": {"$gt": "f"}}},
+                {"findAndModify": name, "update": {"$set": {"x": 1}}},
+                {"aggregate": name, "pipeline": [], "cursor": {}},
+                *(
+                    {"aggregate": "shards", "pipeline": [stage], "cursor": {}}
+                    for stage in (join, {"$unionWith": name}, {"$graphLookup": walk | {"as": "a"}})
+                ),
+                {"mapReduce": name, "map": "function() { emit(1, this) }", "out": {"inline": 1}}
+                | {"reduce": "function(key, values) { return 1 }"},
+            ]
+            for command in commands:
+                assert not client.config.command(command, check=False)["ok"], command
+            rename = {"renameCollection": f"config.{name}", "to": "config.copy"}
+            assert not client.admin.command(rename, check=False)["ok"]
+            client.config.command("create", "view", viewOn=name, check=False)
+            client.config.command(
+                "cloneCollectionAsCapped", name, toCollection="c", size=4096, check=False
+            )
+            seen = [client.config.command("find", one, check=False) for one in ("view", "c")]
+            seen += [client.admin.command("getLog", log) for log in ("global", "slowQueries")]
+            seen += map(client.admin.command, ("listShards", "getShardMap", "connPoolStats"))
+            for listed in client.config.list_collection_names():
+                seen += client.config[listed].find() if listed != "view" else []
+    assert [one for one in seen if "secret" in repr(one)] == []
+
+
+@pytest.mark.workload
+def test_only_root_bypasses_the_write_block_of_an_external_shard(tmp_path):
+    with Standalone() as far, Server.up(tmp_path / "data", "--auth") as server:
+        with MongoClient(server.uri) as client:
+            client.admin.command("createUser", "root", pwd="p", roles=["root"])
+        with (
+            MongoClient(server.uri, username="root", password="p") as root,
+            MongoClient(server.uri, username="app", password="p") as app,
+        ):
+            root.admin.command("createUser", "app", pwd="p", roles=["readWriteAnyDatabase"])
+            root.admin.command("addShard", far.members[0], name="far", foreign=True)
+            root.admin.command("enableSharding", "x", primaryShard="far")
+            root.admin.command({"setUserWriteBlockMode": 1, "global": True})
+            for write in (
+                lambda client: client.x.c.insert_one({}),
+                lambda client: client.x.c.find_one_and_update({}, {"$set": {"k": 1}}),
+                lambda client: client.bulk_write([InsertOne({}, namespace="x.c")]),
+                lambda client: client.x.c.create_index("k"),
+                lambda client: client.x.c.aggregate([{"$out": "d"}]),
+                lambda client: client.x.d.rename("e"),
+                lambda client: client.x.e.drop(),
+            ):
+                with pytest.raises(PyMongoError, match=r"User writes blocked|batch op errors"):
+                    write(app)
+                write(root)
+            assert app.x.c.count_documents({}) == 2
+            assert app.x.list_collection_names() == ["c"]
 
 
 @pytest.mark.long

@@ -73,8 +73,8 @@ def test_matrix_has_every_command(table):
     }
     # Two would end the recording; test_revocation.py and test_users.py cover them. MongoDB lacks
     # `psdbHealth` and `psdbRelay`, which test_remedies.py covers, and the
-    # router's `psdbRecoverStranded`.
-    assert commands - recorded - {"psdbRecoverStranded"} == {
+    # router's `psdbBalancerStatus` and `psdbRecoverStranded`.
+    assert commands - recorded - {"psdbBalancerStatus", "psdbRecoverStranded"} == {
         "logout",
         "psdbHealth",
         "psdbRelay",

@@ -14,7 +14,7 @@ from support.certificates import Authority
 from support.errors import code_of
 from support.key_file_kit import initiate, key_flags
 from support.manual_cluster import ByHand
-from support.releases import RELEASES, checkout_of
+from support.releases import LATEST, RELEASES, checkout_of
 from support.servers import Server
 from support.tls_kit import answers, client, flags
 from support.waiting import wait_until
@@ -53,7 +53,7 @@ def test_a_rotation_refuses_a_certificate_that_is_not_valid_now(tmp_path, author
 def test_certificates_that_are_only_for_servers_form_a_set(tmp_path, authority):
     authority.restrict_to_servers("server")
     given = flags(authority, "requireTLS", OPTIONAL, *key_flags(tmp_path), "--replSet", "rs")
-    given += ["--setParameter", "tlsWithholdClientCertificate=true"]
+    given += ["--setParameter", "tlsWithholdClientCertificate=true", "--noauth"]
     paths = tmp_path / "one", tmp_path / "two"
     one, two = (Server(["shardsvr", "--dbpath", str(path), *given], path) for path in paths)
     with one, two, client(one, authority, w=2) as primary:
@@ -168,7 +168,7 @@ def test_a_secondary_without_the_key_file_serves_a_session(tmp_path, authority):
 @pytest.mark.parametrize("mode", ["x509", pytest.param("sendX509", marks=pytest.mark.long)])
 def test_sessions_work_at_each_step_of_an_upgrade(tmp_path, authority, mode):
     given = flags(authority, "preferTLS", "--auth", "--clusterAuthMode", mode, *key_flags(tmp_path))
-    cluster = ByHand(tmp_path, flags=given, wrapper=checkout_of(RELEASES["0.4.0"], tmp_path))
+    cluster = ByHand(tmp_path, flags=given, wrapper=checkout_of(RELEASES[LATEST], tmp_path))
     other = Server(cluster.router.arguments, tmp_path / "other")
     other.wrapper, other.program = cluster.router.wrapper, cluster.router.program
     with two_routers(cluster, other) as hosts:

@@ -385,6 +385,16 @@ def test_an_update_event_reflects_the_request(
     assert before == ({"expireAfterSeconds": 9} if "index" in description else None)
 
 
+def test_the_position_after_a_filtered_event_is_no_fragment(db: Db) -> None:
+    with db.things.watch([{"$match": {"operationType": "delete"}}], max_await_time_ms=10) as stream:
+        db.things.insert_one({"_id": 1})
+        assert stream.try_next() is None
+    db.things.insert_one({"_id": 2})
+    split = [{"$changeStreamSplitLargeEvent": {}}]
+    with db.things.watch(split, resume_after=stream.resume_token) as resumed:
+        assert take(resumed, 1)[0]["documentKey"] == {"_id": 2}
+
+
 @pytest.mark.workload
 def test_a_large_event_is_split_and_resumed_within(db: Db) -> None:
     db.create_collection("things", changeStreamPreAndPostImages={"enabled": True})
@@ -428,15 +438,18 @@ def test_a_full_batch_leaves_an_invalidated_stream_open(db: Db) -> None:
     assert last_batches(db.things) == [(["drop"], True), (["invalidate"], True), ([], False)]
 
 
-def test_a_rename_to_another_database_reaches_its_target_and_the_cluster(db: Db) -> None:
+def test_a_rename_to_another_database_shows_its_documents_there(db: Db) -> None:
     client, other = db.client, db.client[f"{db.name}_2"]
-    db.things.insert_one({})
+    documents = [{"_id": 2}, {"_id": 1}]
+    db.things.insert_many(documents)
     other.kept.insert_one({})
-    own = [{"$match": {"ns.db": db.name}}]
+    own = [{"$match": {"ns.db": {"$in": [db.name, other.name]}}}]
     with other.watch() as target, client.watch(own) as cluster:
         client.admin.command("renameCollection", db.things.full_name, to=other.moved.full_name)
-        rename, drop = take(cluster, 2)
-        assert take(target, 1) == [rename]
+        *inserts, rename, drop = take(cluster, 4)
+        assert take(target, 3) == [*inserts, rename]
+    assert [event["fullDocument"] for event in inserts] == documents
+    assert [event["ns"] for event in inserts] == [rename["ns"]] * 2
     assert rename["to"] == {"db": other.name, "coll": "moved"}
     assert in_short(drop) == ("drop", "things", None)
     with client.watch(own, resume_after=rename["_id"]) as resumed:

@@ -8,6 +8,10 @@ import pytest
 from pymongo import GEO2D, GEOSPHERE, TEXT, MongoClient
 from pymongo.database import Database
 
+from psdb_base.errors import MongoError
+from psdb_query.context import CompileContext
+from psdb_query.filters import compile_filter
+from psdb_query.stored_definitions import upgraded
 from support.errors import code_of
 
 Db = Database[dict[str, Any]]
@@ -429,3 +433,13 @@ def test_text_search_folds_letters_as_mongodb_does(db, language, stored, search,
     db.c.create_index([("t", "text")], default_language=language)
     db.c.insert_one({"t": stored})
     assert db.c.count_documents({"$text": {"$search": search}}) == count
+
+
+def test_a_stored_definition_keeps_a_ring_that_a_new_one_may_not_have() -> None:
+    ring = [[-180, 0], [-170, 10], [170, 10], [180, 0]]
+    query = {"g": {"$geoWithin": {"$geometry": {"type": "Polygon", "coordinates": [ring]}}}}
+    with pytest.raises(MongoError, match="Loop is not closed"):
+        compile_filter(query, CompileContext())
+    stored = compile_filter(upgraded(query), CompileContext())
+    assert [stored.matches({"g": [x, 5]}, {}) for x in (179, 160)] == [True, False]
+    assert ring[-1] == [180, 0]

@@ -13,6 +13,7 @@ from bson.timestamp import Timestamp
 from psdb_configsvr.commands.table import CONFIG_COMMANDS
 from psdb_server.auth.rules import INTERNAL
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
+from psdb_wire import protocol
 from support.servers import RawClient, Server
 
 CLAIM = {"minWireVersion": 0, "maxWireVersion": 25}
@@ -49,11 +50,11 @@ def internal(table: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def key_file(directory: Path, key: str) -> list[str]:
-    """Return the flag for a file with this key."""
+    """Return the flags of a server that has this key, and is open to clients."""
     path = directory / f"{key}.key"
     path.write_text(key, encoding="utf-8")
     path.chmod(0o600)
-    return ["--keyFile", str(path)]
+    return ["--keyFile", str(path), "--noauth"]
 
 
 @pytest.fixture(scope="module")
@@ -102,9 +103,25 @@ def test_clients_cannot_run_internal_config_server_commands(raw_keyed: RawClient
 
 
 def test_without_a_key_file_a_claimed_identity_is_accepted(raw: RawClient) -> None:
-    """Members of earlier releases identify themselves like this, without a proof."""
     raw.claim()
     assert raw.command({"_shardsvrOrphans": 1, "$db": "admin"})["ok"] == 1
+
+
+@pytest.mark.parametrize(("number", "code"), [(0, 188), ("2", 188), (1, None), (99, None)])
+def test_a_server_refuses_a_protocol_that_is_too_old(
+    raw: RawClient, number: int | str, code: int | None
+) -> None:
+    claim = {**CLAIM, protocol.FIELD: number}
+    hello = raw.command({"hello": 1, "internalClient": claim, "$db": "admin"})
+    assert hello.get("code") == code
+    assert hello.get(protocol.FIELD) == (None if code else protocol.CURRENT.number)
+    assert raw.command({"_shardsvrOrphans": 1, "$db": "admin"}).get("code") == (code and 13)
+
+
+def test_a_server_cannot_omit_the_grants_of_a_user(raw: RawClient) -> None:
+    raw.claim()
+    audit = {"$impersonatedUser": {"user": "u", "db": "d"}, "$impersonatedRoles": []}
+    assert raw.command({"find": "c", "$audit": audit, "$db": "d"})["code"] == 2
 
 
 def test_with_a_key_file_a_claimed_identity_is_rejected(raw_keyed: RawClient) -> None:

@@ -162,6 +162,13 @@ def test_indexes_follow_a_rename_and_end_with_a_drop(db: Any, c: Any) -> None:
     assert (list(db.renamed.list_search_indexes()), ids(db.renamed, nearest(EAST))) == ([], [])
 
 
+def test_indexes_follow_a_rename_to_another_database(db: Any, c: Any) -> None:
+    moved = db.client[f"{db.name}_2"].moved
+    db.client.admin.command("renameCollection", c.full_name, to=moved.full_name)
+    assert ids(moved, nearest(EAST)) == [1, 2, 3]
+    db.client.drop_database(moved.database)
+
+
 @pytest.mark.workload
 def test_a_cursor_skips_deleted_documents_and_ends_with_its_collection(c: Any) -> None:
     c.insert_many({"_id": n, "v": [-1, 1 / n, 0, 0]} for n in range(4, 1000))

@@ -18,10 +18,14 @@ PAD = "p" * 300
 class Stream:
     """A change stream on a collection, or on the history's database."""
 
-    def __init__(self, run: Run, name: str | int, *stages: Document, **options: Any) -> None:
+    def __init__(
+        self, run: Run, name: str | int, *stages: Document, size: int = 0, **options: Any
+    ) -> None:
         self._run = run
+        self._size = {"batchSize": size} if size else {}
         pipeline = [{"$changeStream": options}, *stages]
-        self._reply = run.other.send({"aggregate": name, "pipeline": pipeline, "cursor": {}})
+        cursor = {"batchSize": 0} if size else {}
+        self._reply = run.other.send({"aggregate": name, "pipeline": pipeline, "cursor": cursor})
 
     def read(self, count: int) -> list[Any]:
         """Return the next `count` events. An error takes the place of the remaining ones."""
@@ -38,7 +42,7 @@ class Stream:
             more = {"getMore": Int64(cursor["id"]), "collection": name, "maxTimeMS": 100}
             if self._run.shards:  # an idle shard holds back the events of the others
                 self._run.admin({"appendOplogNote": 1, "data": {}})
-            self._reply = self._run.other.send(more)
+            self._reply = self._run.other.send(more | self._size)
         return found[:count]
 
     def position(self) -> Document:
@@ -87,6 +91,49 @@ def a_token_must_belong_to_the_stream(run: Run) -> None:
     ):
         Stream(run, name, *stages, resumeAfter=token).show(1, "operationType")
     Stream(run, "other", startAfter=inserted).show(1, "operationType")
+
+
+@history()
+def a_fragment_must_belong_to_the_stream(run: Run) -> None:
+    run.do({"create": "c", "changeStreamPreAndPostImages": {"enabled": True}})
+    run.fill("c", {"_id": 0, "pad": "x" * 9_000_000})
+    split: Document = {"$changeStreamSplitLargeEvent": {}}
+    images = {"fullDocument": "required", "fullDocumentBeforeChange": "required"}
+    stream = Stream(run, "c", split, **images)
+    run.other.update("c", {"_id": 0}, INC)
+    run.fill("c", {"_id": 1})
+    for fragment in stream.read(2):
+        for stages, options in (
+            ([split], images),
+            ([split], {}),
+            ([{"$unset": "fullDocument"}, split], images),
+            ([], {}),
+        ):
+            resumed = Stream(run, "c", *stages, resumeAfter=fragment["_id"], **options)
+            resumed.show(1, "splitEvent")
+
+
+@history(MEMBER)
+def events_before_a_failing_one(run: Run) -> None:
+    run.fill("c", {"_id": 0})
+    stream = Stream(run, "c")
+    run.fill("c", {"_id": 1}, {"_id": 2}, {"_id": 3})
+    run.other.update("c", {"_id": 0}, INC)
+    run.fill("c", {"_id": 4})
+    start = stream.read(1)[0]["_id"]
+    divisor = {"$divide": [1, "$documentKey._id"]}
+    token = {"$cond": ["$documentKey._id", "$_id", 0]}
+    for size in (1, 100):
+        for stages, options in (
+            ([], {"fullDocumentBeforeChange": "required"}),
+            ([], {"fullDocument": "required"}),
+            ([{"$set": {"ratio": divisor}}], {}),
+            ([{"$set": {"_id": token}}], {}),
+        ):
+            run.note("size", size)
+            Stream(run, "c", *stages, size=size, resumeAfter=start, **options).show(
+                3, "documentKey"
+            )
 
 
 @history()

@@ -80,8 +80,18 @@ def test_a_replay_preserves_uuids_and_logs_the_same_entries(client, db):
     start = newest(client)
     client.admin.command(command(*entries))
     assert logged_since(start) == entries
-    client.e.a.insert_one({"_id": "later"})
-    client.admin.command(command(*entries))  # a restore to an earlier time, over the live data
+    client.admin.command(command(*entries))
+    assert (client.e.list_collection_names(), client.e.a.distinct("_id")) == (["a"], [1])
+
+
+def test_a_rename_without_a_copy_is_replayed_over_its_result(client, db):
+    """Dumps of 0.9.0 have this entry, and a restore to an earlier time meets the live data."""
+    db.a.insert_one({"_id": 1})
+    client.e.a.insert_many([{"_id": 1}, {"_id": "later"}])
+    source, result = (next(one.list_collections())["info"]["uuid"] for one in (db, client.e))
+    rename = ddl({"renameCollection": "d.a", "to": "e.a"}, source) | {"o2": {"uuid": result}}
+    client.admin.command(command(rename))
+    assert next(client.e.list_collections())["info"]["uuid"] == result
     assert (client.e.list_collection_names(), client.e.a.distinct("_id")) == (["a"], [1])
 
 

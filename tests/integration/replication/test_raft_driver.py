@@ -16,6 +16,7 @@ from psdb_shardsvr.replication.config import MEMBER_IDS, ReplSetConfig
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS, raft_config, with_configs
 from psdb_store.log import applier
+from psdb_store.log.segments import FORMAT
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.store_kit import check_consistent, open_engine, run
@@ -93,7 +94,7 @@ def test_a_new_leader_applies_a_large_entry_in_slices(
         membership = _config(1, 1)
         membership[MEMBER_IDS] = {"0": engine.member.id}
         driver.core.bootstrap(raft_config(ReplSetConfig.parse(membership)))
-        driver.bootstrap(membership, 2)
+        driver.bootstrap(membership, FORMAT)
         driver.start()
         await elected(driver)
         engine.writer.refusal = None
@@ -139,7 +140,7 @@ def test_seed_1338_a_leader_appends_nothing_after_stepping_down() -> None:
         membership = _config(1, 1)
         membership[MEMBER_IDS] = {"0": engine.member.id}
         driver.core.bootstrap(raft_config(ReplSetConfig.parse(membership)))
-        driver.bootstrap(membership, 2)
+        driver.bootstrap(membership, FORMAT)
         driver.start()
         async with asyncio.timeout(60):
             while not driver.is_serving:

@@ -113,7 +113,8 @@ def test_split_move_merge(db: Any) -> None:
     client.admin.command("moveRange", ns, toShard=away, min={"k": 20}, max={"k": 30})
     client.admin.command("mergeChunks", ns, bounds=[{"k": 10}, {"k": 30}])
     client.admin.command("mergeAllChunksOnShard", ns, shard=away)
-    assert [c["max"]["k"] for c in chunks_of(client, ns) if c["shard"] == away] == [bounds[2]]
+    moved_lately = [c["max"]["k"] for c in chunks_of(client, ns) if c["shard"] == away]
+    assert moved_lately == [30, bounds[2]]
     assert db.c.count_documents({}) == 100
     whats = {row["what"] for row in client.config.changelog.find({"ns": ns})}
     assert {"split", "moveChunk.start", "moveChunk.commit", "merge"} <= whats

@@ -7,9 +7,10 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from datetime import datetime
 from types import SimpleNamespace
+from uuid import uuid4
 
 import pytest
-from bson import Code, Int64, Timestamp
+from bson import Binary, Code, Int64, Timestamp, decode
 from pymongo import InsertOne, MongoClient
 from pymongo.errors import OperationFailure
 from pymongo.read_concern import ReadConcern
@@ -17,11 +18,13 @@ from pymongo.read_concern import ReadConcern
 from integration.sharding.writers import written
 from integration.sync.harness import snapshot
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
+from psdb_base.identifiers.addresses import split_address
 from support.errors import code_of
 from support.other_engines import other_engine
 from support.servers import Server
 from support.slices import sample
 from support.waiting import wait_until
+from support.wire_kit import ExactClient
 
 
 @pytest.fixture(scope="module", params=sample(["set", "standalone", "ferretdb", "mongod"]))
@@ -108,20 +111,58 @@ def test_client_operations_on_a_foreign_database(mixed):
     assert "seen" not in mixed.direct.list_database_names()
 
 
-def test_a_retried_write_happens_once(mixed):
+@pytest.mark.parametrize("name", ["update", "findAndModify", "bulkWrite"])
+def test_a_retried_write_happens_once(mixed, name):
     mixed.one.admin.command("enableSharding", "again", primaryShard="far")
-    db = mixed.one.again
-    db.c.insert_one({"n": 0})
-    add = {"update": "c", "updates": [{"q": {}, "u": {"$inc": {"n": 1}}}]}
-    add["txnNumber"] = Int64(10**9)
-    with mixed.one.start_session() as session:
-        db.command(dict(add), session=session)
-        session._server_session.mark_dirty()
+    mixed.one.again[name].insert_one({"n": 0})
+    add = {"$inc": {"n": 1}}
+    db, command = {
+        "update": ("again", {"update": name, "updates": [{"q": {}, "u": add}]}),
+        "findAndModify": ("again", {"findAndModify": name, "update": add}),
+        "bulkWrite": ("admin", {
+            "bulkWrite": 1,
+            "ops": [{"update": n, "filter": {}, "updateMods": add} for n in (1, 0)],
+            "nsInfo": [{"ns": f"again.{name}"}, {"ns": "again.other"}],
+        }),
+    }[name]  # fmt: skip
+    command |= {"lsid": {"id": Binary.from_uuid(uuid4())}, "txnNumber": Int64(1)}
+    first, second = mixed.cluster.routers
+    for router, is_retry in ((first, False), (first, True), (second, True)):
+        with ExactClient(split_address(router)[1]) as client:
+            reply = decode(client.exchange(db, command))
+        is_refused = "no retryable writes" in str(reply)
+        assert is_refused == (is_retry and not mixed.is_set), reply
+        assert mixed.one.again[name].find_one()["n"] == 1
+
+
+@pytest.mark.workload
+def test_a_write_block_covers_a_foreign_database(mixed):
+    mixed.one.admin.command("enableSharding", "closed", primaryShard="far")
+    db = mixed.other.closed
+    db.c.insert_one({"_id": 1})  # this router now holds a lease
+    mixed.one.admin.command({"setUserWriteBlockMode": 1, "global": True})
+    try:
+        assert code_of(db.c.insert_one, {}) == 371
+        assert code_of(db.c.find_one_and_delete, {}) == 371
+        assert code_of(db.c.aggregate, [{"$out": "d"}]) == 371
+        assert code_of(db.c.create_index, "k") == 371
+        assert code_of(db.c.rename, "d") == 371
+        assert code_of(db.c.drop) == 371
         if mixed.is_set:
-            db.command(dict(add), session=session)
-        else:
-            assert code_of(db.command, dict(add), session=session) == 217
-    assert db.c.find_one()["n"] == 1
+            with mixed.other.start_session() as session, session.start_transaction():
+                assert code_of(db.c.delete_one, {}, session=session) == 371
+                session.abort_transaction()
+        assert list(db.c.aggregate([])) == [{"_id": 1}]
+        assert db.list_collection_names() == ["c"]
+    finally:
+        mixed.one.admin.command({"setUserWriteBlockMode": 1, "global": False})
+    assert db.c.delete_one({}).deleted_count == 1
+
+
+def test_no_part_of_a_bulk_write_is_taken_for_a_retry(mixed):
+    mixed.one.admin.command("enableSharding", "parts", primaryShard="far")
+    mixed.one.bulk_write([InsertOne({}, namespace=f"parts.{name}") for name in "aba"])
+    assert [mixed.direct.parts[name].count_documents({}) for name in "ab"] == [2, 1]
 
 
 def test_a_move_waits_for_a_slow_write(mixed):

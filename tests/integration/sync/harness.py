@@ -69,7 +69,8 @@ class Sync:
 
     def commit(self, *options):
         """Commit, and check that `verify` agrees."""
-        output = self.succeed("commit", *options)
+        is_secured = "@" in self.arguments[1]  # such a source has the user root
+        output = self.succeed("commit", *(options or ["--allowLateWrites"] * is_secured))
         assert self.succeed("verify").endswith("\nequal\n")
         return output
 

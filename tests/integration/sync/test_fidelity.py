@@ -104,11 +104,11 @@ def test_commit_fails_if_the_target_cannot_build_an_index(make_pair):
     pair.sync.arguments += ["--omit", "*:k"]
     pair.sync.copy_and_stop()
     pair.source.c.create_index("k", unique=True)
-    code, output = pair.sync.run("commit")
+    code, output = pair.sync.run("commit", "--blockSource")
     assert code == 1
     assert "index k_1 is missing on the target" in output
     pair.source.c.drop_index("k_1")  # the source accepts writes again
-    pair.sync.commit()
+    pair.sync.commit("--blockSource")
 
 
 @pytest.mark.workload
@@ -323,7 +323,7 @@ def test_a_job_of_format_1_is_continued(make_pair):
     db.c.insert_one({"_id": 2})
     db.users.insert_one({"_id": 2, "mail": "eve@x.org"})
     db.view.drop()
-    pair.sync.commit()
+    pair.sync.commit("--blockSource")
     assert sorted(copy.list_collection_names(filter={"name": {"$ne": "system.views"}})) == [
         "c",
         "users",

@@ -189,7 +189,7 @@ def run_history(pair, seed, faults=()):
         for planned in (schedule, fault_steps):
             if step in planned:
                 planned[step]()
-    sync.succeed("commit")
+    sync.succeed("commit", "--allowLateWrites")
     assert history.succeeded > STEPS // 3
     assert snapshot(pair.target) == snapshot(pair.source)
     sync.succeed("verify")

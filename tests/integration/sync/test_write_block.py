@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 from pymongo import MongoClient
 
+from integration.sync.harness import Sync
+from psdb.testing import ReplicaSet
 from support.errors import code_of
 
 
@@ -30,8 +32,10 @@ def test_commit_names_the_users_who_bypass_the_block(make_pair):
     db.command("createUser", "app", pwd="pw", roles=["readWrite"])
     db.c.insert_one({})
     pair.sync.follow()
-    output = pair.sync.commit()
+    code, output = pair.sync.run("commit")
+    assert code == 1
     assert f"bypass the write block: loader@{db.name}, root@admin." in output
+    output = pair.sync.commit("--allowLateWrites")
     assert "rejects writes" not in output
     db.c.insert_one({})
     for action in ("commit", "verify"):
@@ -66,3 +70,30 @@ def test_a_write_during_or_after_the_commit_is_detected(make_pair):
     code, output = pair.sync.run("commit")
     assert code == 1
     assert "received writes after the commit" in output
+    code, output = pair.sync.run("reverse")
+    assert code == 1
+    assert "--allowLateWrites" in output
+    code, output = pair.sync.run("commit", "--blockSource")
+    assert code == 1
+    assert "did not block the source" in output
+
+
+@pytest.mark.workload
+def test_commit_is_refused_while_a_user_can_bypass_the_block(deployments, tmp_path):
+    target = deployments("psdb", "target", 1)
+    with ReplicaSet(1, users=["boss:p:root"]) as source, MongoClient(source.uri) as root:
+        root.admin.command("createUser", "app", pwd="p", roles=["readWriteAnyDatabase"])
+        root.bypass.c.insert_one({})
+        sync = Sync(tmp_path / "state", source.uri, target.uri)
+        try:
+            sync.follow()
+            code, output = sync.run("commit")
+            assert code == 1
+            assert "--allowLateWrites" in output
+            with MongoClient(source.members[0], username="app", password="p") as app:
+                app.bypass.c.insert_one({})
+                sync.wait_for(lambda status: status["running"])
+                sync.commit("--allowLateWrites")
+                assert code_of(app.bypass.c.insert_one, {}) == 371
+        finally:
+            sync.kill()

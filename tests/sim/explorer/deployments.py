@@ -42,7 +42,7 @@ THRESHOLDS = {
     "psdb_query.stages.model.BATCH_DOCUMENTS": 3,
     "psdb_query.stages.batch_sizes._FIRST_DOCUMENTS": 2,
     "psdb_query.stages.batch_sizes.BATCH_BYTES": 2000,
-    "psdb_query.stages.joins.lookup_plans.LOOKUP_VALUES": 8,
+    "psdb_query.stages.joins.join_algorithms.LOOKUP_VALUES": 8,
     "psdb_router.pipelines.output._BATCH_DOCUMENTS": 8,
     "psdb_server.sessions.cursors._BATCH_DOCUMENTS": 3,
     "psdb_shardsvr.planning.execution.PULL_MAX": 3,

@@ -10,7 +10,7 @@ from bson import Int64
 from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import Code
 from sim.client import ConnectionLost
-from sim.explorer.steps import Failure, Transaction
+from sim.explorer.steps import Failure, Step, Transaction
 
 NETWORK_ERROR = -1
 RETRYABLE_CODES = frozenset(
@@ -47,7 +47,7 @@ class Driver:
         self._transaction, self._start, self._recovery = {}, {}, {}
         self._gossip = {}
         self._operation_time = None
-        self._stream = self._stream_step = None
+        self._stream = self._stream_step = self._copy = self._copied_at = None
 
     def follow(self, other):
         """Make this session causally later than another."""
@@ -85,13 +85,42 @@ class Driver:
         self._stream, self._stream_step = (await self._first_reply(step))["cursor"], step
         return {}
 
+    async def copy(self, step):
+        """Note the cluster time and read a collection, as a connector does before it watches."""
+        self._copied_at = (await self.call(Step({"ping": 1}, "admin")))["operationTime"]
+        self._copy = (await self.call(step))["rows"]
+        return {}
+
+    async def watch_since_copy(self, step):
+        stage = {"$changeStream": {"startAtOperationTime": self._copied_at}}
+        self._stream = (await self._first_reply(step, pipeline=[stage]))["cursor"]
+        self._stream_step = step
+        return {}
+
+    async def follow_copy(self, step):
+        """Return the `copy`, the events up to `LAST_EVENT`, and the collection at that event.
+
+        The result is empty if the collection has been replaced, or that snapshot is gone.
+        """
+        events = (await self.read_events(step))["rows"]
+        events = events[: next((n for n, each in enumerate(events, 1) if _is_last(each)), 0)]
+        if not events:
+            return {}
+        concern = {"level": "snapshot", "atClusterTime": events[-1]["clusterTime"]}
+        find = {"find": step.command["collection"], "batchSize": 1000, "readConcern": concern}
+        try:
+            original = (await self.call(Step(find, step.db)))["rows"]
+        except Failed as error:
+            if error.failure.code not in (Code.SNAPSHOT_TOO_OLD, Code.SNAPSHOT_UNAVAILABLE):
+                raise
+            return {}
+        return {"copy": self._copy, "events": events, "original": original}
+
     async def read_events(self, _step):
         """Read the stream of `watch` to `LAST_EVENT`, or until it is invalidated."""
         step, cursor = self._stream_step, self._stream
         events = list(cursor["firstBatch"])
-        while cursor["id"] and all(
-            event.get("documentKey", {}).get("_id") != LAST_EVENT for event in events
-        ):
+        while cursor["id"] and not any(map(_is_last, events)):
             try:
                 cursor = await self._get_more(step, cursor)
                 events += cursor["nextBatch"]
@@ -132,7 +161,7 @@ class Driver:
 
     def _read_options(self, step):
         context = self._context
-        if not context.level or not step.declaration.read_concern:
+        if not context.level or not step.declaration.read_concern or "readConcern" in step.command:
             return {}
         concern = {"level": context.level}
         if context.on_secondary:
@@ -215,6 +244,10 @@ class Driver:
         if gossip := reply.get("$clusterTime"):
             known = self._gossip.get("$clusterTime", gossip)
             self._gossip = {"$clusterTime": max(gossip, known, key=lambda row: row["clusterTime"])}
+
+
+def _is_last(event):
+    return event.get("documentKey", {}).get("_id") == LAST_EVENT
 
 
 def _error_of(reply):

@@ -106,6 +106,34 @@ def watch(on, **options):
     )
 
 
+def copy_and_watch():
+    """Copy a collection, and update the copy from a stream that starts before the read.
+
+    The write to another database makes the cluster time pass that of the collection's shards.
+    """
+    return request(
+        replace(insert("audit", [7]), db=SECOND_DB),
+        replace(scan(find=MAIN), run=Driver.copy),
+        replace(aggregate({"$changeStream": {}}), run=Driver.watch_since_copy),
+        insert(MAIN, [LAST_EVENT]),
+        Step({"getMore": 1, "collection": MAIN}, result=_errors_of_copy, run=Driver.follow_copy),
+    )
+
+
+def _errors_of_copy(reply):
+    """Return the documents in which the updated copy differs from the collection."""
+    copy = {row["_id"]: row for row in reply.get("copy", ())}
+    for event in reply.get("events", ()):
+        key = event["documentKey"]["_id"]
+        if event["operationType"] == "insert":
+            copy[key] = event["fullDocument"]
+        else:
+            copy[key] |= event["updateDescription"]["updatedFields"]
+    found, expected = by_id(copy.values()), by_id(reply.get("original", ()))
+    names = [name for name in found | expected if found.get(name) != expected.get(name)]
+    return {f"the copy of {name}": found.get(name, "missing") for name in names}
+
+
 def _events(reply):
     """Return the events of each document and index in order, up to the request's last write."""
     rows = []
@@ -194,6 +222,7 @@ READS = {
     ),
     "watch": watch(MAIN, fullDocument="updateLookup", showExpandedEvents=True),
     "watch-database": watch(1),
+    "copy-and-watch": copy_and_watch(),
 }
 JOINS = {
     "lookup": request(aggregate(join(OTHER))),
@@ -325,6 +354,7 @@ KINDS = (
     ("lookup", "plain"),
     ("merge", "plain"),
     ("watch", "retryable"),
+    ("copy-and-watch", "retryable"),
     ("update-by-key", "retryable"),
     ("findAndModify-without-key", "retryable"),
     ("update-many", "plain"),

@@ -121,6 +121,7 @@ def test_a_slice(explorer, pytestconfig, suite):
     [
         "createIndexes/plain/reshard+rename/main/main/stale/none/request-held/8",
         "createIndexes/plain/reshard+rename/main/main/stale/none/request-held/15",
+        "copy-and-watch/retryable/commit/main/main/stale/none/change-held/every",
         "createSearchIndexes/plain/removeShard/main/main",
         "createSearchIndexes/plain/movePrimary/main/main",
         "setIndexCommitQuorum/plain/removeShard/main/main",

@@ -15,9 +15,11 @@ from msgspec.structs import replace
 
 from psdb.recovery.backup_files import clear
 from psdb_base.errors import MongoError
+from psdb_server.commands import cluster_login
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.replication import heartbeats
 from psdb_store.files.inventory import take_inventory
+from psdb_wire import protocol
 from sim.client import SimClient
 from sim.cluster import DISK_FAILURE_LINES
 from sim.hosts.deployment import ARBITER, DELAYED, HIDDEN, Shape, admin, force
@@ -227,7 +229,7 @@ async def test_a_directory_with_other_data(incident, _one, _two, three):
 
 
 @remedy("oldVersion")
-async def test_a_new_member_of_an_earlier_release(incident, _one, _two, three):
+async def test_a_new_member_that_cannot_read_the_log(incident, _one, _two, three):
     take = heartbeats.Heartbeats.take
 
     def take_as_old(self, view, status):
@@ -235,6 +237,19 @@ async def test_a_new_member_of_an_earlier_release(incident, _one, _two, three):
 
     with mock.patch.object(heartbeats.Heartbeats, "take", take_as_old):
         await empty(three)
+        await incident.finding("oldVersion", writable=True)
+    await restart(three)
+
+
+@remedy("oldVersion")
+async def test_a_member_whose_protocol_is_too_old(incident, _one, _two, three):
+    greet = cluster_login.greet_peer
+
+    def greet_as_old(request):
+        return greet(request) | ({protocol.FIELD: 0} if request.node is three.node else {})
+
+    with mock.patch.object(cluster_login, "greet_peer", greet_as_old):
+        await restart(three)
         await incident.finding("oldVersion", writable=True)
     await restart(three)
 

@@ -9,9 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from psdb_shardsvr.migration import donor
-from psdb_shardsvr.replication import log_format
 from psdb_store.log.applier import LARGE_ENTRY_BYTES, Applier
-from psdb_store.log.segments import WITH_RETRY_IMAGES
 from sim.operations.scripted import DB, NS, A, B, scripted
 from support.retries import GET_OR_CREATE, INCREMENT, TEXT, life_cycle, retryable
 
@@ -135,15 +133,6 @@ async def test_an_entry_holds_only_the_change(cluster):
         command = retryable(1, number, findAndModify="c", query={"_id": 1}, **change)
         assert 0 < await logged_bytes(cluster, command) < 1000
         assert (await cluster.data(**command))["value"]["text"] == TEXT
-
-
-@scripted
-async def test_an_older_format_has_the_images_in_the_log(cluster, monkeypatch):
-    monkeypatch.setattr(log_format, "upgrade", lambda _: None)
-    cluster.primary(A).member.engine.writer.entry_format = WITH_RETRY_IMAGES - 1
-    for command, _ in life_cycle():
-        assert await logged_bytes(cluster, command) > len(TEXT)
-    await retry_all(cluster)
 
 
 @scripted

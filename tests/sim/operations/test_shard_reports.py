@@ -12,7 +12,6 @@ from bson.max_key import MaxKey
 
 from psdb_router.transactions.commit import commit_internal
 from psdb_router.writes import document_moves
-from psdb_wire.connection import Connection
 from sim.operations.scripted import DB, NS, A, B, C, scripted
 
 
@@ -192,15 +191,3 @@ async def test_a_snapshot_transaction_inserts_into_chunks_that_have_not_moved(cl
     assert reply["n"] == 2
     reply = await cluster.reply(DB, insert="c", documents=[{"k": 26}, {"k": 16}], **_statement(1))
     assert (reply["code"], reply["errorLabels"]) == (272, ["TransientTransactionError"])
-
-
-@scripted
-async def test_an_older_router_gets_an_error_that_it_knows_to_be_transient(cluster, monkeypatch):
-    monkeypatch.setattr(Connection, "is_older_server", property(lambda _: True, lambda *_: None))
-    await cluster.shard(splits=[10])
-    snapshot = {"startTransaction": True, "readConcern": {"level": "snapshot"}}
-    await cluster.data(find="other", **_statement(1), **snapshot)
-    await cluster.move(15, B)
-    await cluster.data(find="c")
-    reply = await cluster.reply(DB, delete="c", deletes=[{"q": {}, "limit": 0}], **_statement(1))
-    assert (reply["code"], reply["errorLabels"]) == (246, ["TransientTransactionError"])

@@ -6,9 +6,9 @@ import asyncio
 import random
 
 import pytest
+from bson import MaxKey, MinKey
 
-from psdb_base.errors import MongoError
-from sim.operations.scripted import DB, NS, A, B, scripted
+from sim.operations.scripted import DB, NS, A, B, C, scripted
 from sim.protocol.steps import client_of, drained, fail_point, held, numbered, on_two_shards
 
 
@@ -117,6 +117,23 @@ async def test_a_cursor_joins_at_its_snapshot_while_the_orphans_remain(cluster):
     assert await drained(cluster.inner, reply) == expected
 
 
+@pytest.mark.slow
+@scripted
+async def test_chunks_keep_their_history_while_a_snapshot_may_need_it(cluster):
+    await on_two_shards(cluster, numbered([1, 101]))
+    concern, documents = await snapshot_of(cluster)
+    for shard in (B, C, B, C, B, C, B):
+        await cluster.move(1, shard)
+    await cluster.admin(mergeAllChunksOnShard=NS, shard=B)
+    find = {"find": "c", "sort": {"k": 1}, "readConcern": concern}
+    assert (await cluster.data(**find))["cursor"]["firstBatch"] == documents
+    windows = {"minSnapshotHistoryWindowInSeconds": 1, "transactionLifetimeLimitSeconds": 1}
+    await cluster.direct(cluster.primary()).command("admin", {"setParameter": 1, **windows})
+    await asyncio.sleep(3)
+    await cluster.admin(mergeAllChunksOnShard=NS, shard=B)
+    assert len(await cluster.config("chunks")) == 1
+
+
 @pytest.mark.parametrize("change", ["merge", "reshard"])
 @scripted
 async def test_a_snapshot_is_refused_if_the_former_owners_are_unknown(cluster, change):
@@ -124,7 +141,7 @@ async def test_a_snapshot_is_refused_if_the_former_owners_are_unknown(cluster, c
     concern, _documents = await snapshot_of(cluster)
     await cluster.move(1, B)
     if change == "merge":
-        await cluster.admin(mergeAllChunksOnShard=NS, shard=B)
+        await cluster.admin(mergeChunks=NS, bounds=[{"k": MinKey()}, {"k": MaxKey()}])
         assert len(await cluster.config("chunks")) == 1
     else:
         await cluster.admin(reshardCollection=NS, key={"_id": 1}, numInitialChunks=1)
@@ -161,19 +178,3 @@ async def test_a_join_starts_again_at_a_later_time_without_the_config_servers(cl
         await asyncio.sleep(1)
     (joined,) = reading.result()["cursor"]["firstBatch"]
     assert joined["same"] == numbered([101], n=1)
-
-
-@scripted
-async def test_the_refusal_stands_if_the_former_owner_has_an_earlier_release(cluster):
-    def refuse_past_ranges(request):
-        if "$pastRanges" in request.body:
-            raise MongoError(40415, "BSON field 'find.$pastRanges' is an unknown field.")
-
-    await on_two_shards(cluster, numbered([1, 101]))
-    concern, _documents = await snapshot_of(cluster)
-    await cluster.move(1, B)
-    chains = cluster.primary(A).member.chains
-    chains["find"] = chains["find"]._replace(checks=(refuse_past_ranges, *chains["find"].checks))
-    for query in ({}, {"k": 1}):
-        reply = await cluster.reply(DB, find="c", filter=query, readConcern=concern)
-        assert reply["code"] == 246

@@ -8,7 +8,6 @@ from unittest import mock
 import pytest
 
 from psdb_base.errors import Code
-from psdb_router.commands.admin import consistency
 from psdb_shardsvr.commands.cluster import sharding
 from sim.operations.scripted import DB, NS, A, B, scripted
 from sim.protocol.steps import numbered
@@ -65,7 +64,7 @@ async def test_an_estimated_count_reads_no_document_beside_orphans(cluster):
     assert await orphans_on(cluster, cluster.primary(A)) == 1
 
 
-@pytest.mark.parametrize("reply_bytes", [1, 2**20, None])
+@pytest.mark.parametrize("reply_bytes", [1, 2**20])
 @scripted
 async def test_the_consistency_check_asks_for_many_collections_at_once(cluster, reply_bytes):
     for n in range(6):
@@ -75,20 +74,12 @@ async def test_the_consistency_check_asks_for_many_collections_at_once(cluster, 
     await cluster.direct(cluster.primary(B)).command(
         DB, {"createIndexes": "c4", "indexes": [index]}
     )
-    if_known, begun = consistency._if_known, member.operations.counters.begun
-
-    async def as_older_shard(channel, command):
-        return None if "_shardsvrDescribeParts" in command else await if_known(channel, command)
-
-    with (
-        mock.patch.object(sharding, "_PARTS_BYTES_MAX", reply_bytes)
-        if reply_bytes
-        else mock.patch.object(consistency, "_if_known", as_older_shard)
-    ):
+    begun = member.operations.counters.begun
+    with mock.patch.object(sharding, "_PARTS_BYTES_MAX", reply_bytes):
         reply = await cluster.admin(checkMetadataConsistency=1, checkIndexes=True)
     (found,) = reply["cursor"]["firstBatch"]
     assert (found["type"], found["details"]["namespace"]) == ("InconsistentIndex", f"{NS}4")
-    assert begun["_shardsvrDescribeParts"] == {1: 6, 2**20: 1, None: 0}[reply_bytes]
+    assert begun["_shardsvrDescribeParts"] == {1: 6, 2**20: 1}[reply_bytes]
 
 
 @scripted

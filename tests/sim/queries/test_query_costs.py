@@ -225,10 +225,9 @@ def test_a_cached_plan_that_wins_again_returns_each_row_once(cluster):
 
 
 @pytest.mark.parametrize("cluster", [False], indirect=True)
-def test_removed_optimizations_can_still_be_disabled(cluster):
-    names = ["keptColumns", "requestTemplates", "resumedPlans"]
-    cluster.run("admin", setParameter=1, disabledOptimizations=names)
-    assert [list(node.optimizations.disabled) for node in cluster.deployment.primaries] == [names]
+def test_an_unknown_optimization_is_refused_with_the_valid_names(cluster):
+    reply = cluster.send("admin", {"setParameter": 1, "disabledOptimizations": ["keptColumns"]})
+    assert "bulkInsert, fastPath" in reply["errmsg"]
 
 
 @placements

@@ -1,4 +1,4 @@
-"""Mixed-version replica sets: one member reads only the first log format until it is replaced."""
+"""Mixed-version replica sets: the log changes to a future format once every member reads it."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ from psdb_base.errors import MongoError
 from psdb_shardsvr.commands.cluster import replication
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.replication import heartbeats
-from psdb_store.log.segments import FORMAT
+from psdb_shardsvr.replication import heartbeats, log_format
+from psdb_store.log import journal, raft_log
+from psdb_store.log import segments as segment_format
 from psdb_world.ports import World
 from sim.cluster import SimNode
 from sim.loop import SimLoop, run
@@ -23,10 +24,12 @@ from sim.replica_client import SetClient
 from sim.world import SimMachine
 
 PORT = 27018
+CURRENT = segment_format.FORMAT
+FUTURE = CURRENT + 1
 
 
 class Set:
-    """Three machines, of which some advertise no log formats, like members of earlier releases."""
+    """Three machines, of which some advertise only the current format, and the rest a newer one."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, old: set[str]) -> None:
         self.loop = SimLoop(1, seconds_max=600.0)
@@ -38,9 +41,11 @@ class Set:
         def describe(replica_set: Any) -> Document:
             said = plain(replica_set)
             if replica_set.server.host.partition(":")[0] in self.old:
-                del said["entryFormat"]
+                said["entryFormat"] = CURRENT
             return said
 
+        for module in (heartbeats, journal, log_format, raft_log, segment_format):
+            monkeypatch.setattr(module, "FORMAT", FUTURE)
         monkeypatch.setattr(heartbeats, "describe", describe)
         monkeypatch.setattr(replication, "describe", describe)
 
@@ -80,7 +85,7 @@ class Set:
             if "/journal/" in path:
                 lines = [orjson.loads(line) for line in data.rstrip(b" ").splitlines()]
                 segments.append(lines[0]["format"])
-                entries += [line.get("v", 1) for line in lines if "index" in line]
+                entries += [line["v"] for line in lines if "index" in line]
         return segments, entries
 
 
@@ -94,7 +99,7 @@ def test_the_format_is_upgraded_when_the_last_old_member_is_replaced(
         await replicas.write(client, 5)
         for name in ("m0", "m1", "m2"):
             segments, entries = replicas.formats(name)
-            assert set(segments) == set(entries) == {1}
+            assert set(segments) == set(entries) == {CURRENT}
             assert len(entries) > 5
         # The old member is stopped and started as a new one, with its files.
         await replicas.nodes[2].stop()
@@ -102,11 +107,11 @@ def test_the_format_is_upgraded_when_the_last_old_member_is_replaced(
         await replicas.nodes[2].start()
         while True:
             await replicas.write(client, 1)
-            if replicas.formats("m2")[1][-1] == FORMAT:
+            if replicas.formats("m2")[1][-1] == FUTURE:
                 break
         for name in ("m0", "m1", "m2"):
             segments, entries = replicas.formats(name)
-            assert segments == [1, FORMAT]
+            assert segments == [CURRENT, FUTURE]
             assert entries == sorted(entries)  # the format is never downgraded
         # Every later leader keeps the new format, and rejects members that cannot read it.
         replicas.old.add("m3")
@@ -116,7 +121,7 @@ def test_the_format_is_upgraded_when_the_last_old_member_is_replaced(
             await node.start()
         client = replicas.client()
         await replicas.write(client, 1)
-        assert replicas.formats("m1")[1][-1] == FORMAT
+        assert replicas.formats("m1")[1][-1] == FUTURE
         config = (await client.command("admin", {"replSetGetConfig": 1}))["config"]
         config["version"] += 1
         config["members"].append({"_id": 3, "host": f"m3:{PORT}"})
@@ -139,6 +144,6 @@ def test_a_new_set_starts_with_a_format_that_all_members_read(
         await replicas.write(await replicas.begin(), 3)
         for name in ("m0", "m1", "m2"):
             segments, entries = replicas.formats(name)
-            assert set(segments) == set(entries) == {FORMAT}
+            assert set(segments) == set(entries) == {FUTURE}
 
     run(replicas.loop, main())

@@ -20,11 +20,8 @@ from psdb.recovery.restore import Restore
 from psdb_base.errors import MongoError
 from psdb_server.declarations.model import Kind, Role
 from psdb_server.declarations.table import DECLARATIONS
-from psdb_shardsvr.commands.cluster import replication
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.replication import heartbeats
-from psdb_store import own_indexes
 from psdb_store.files.inventory import take_inventory
 from sim.client import ConnectionLost
 from sim.hosts.deployment import admin
@@ -112,9 +109,9 @@ def test_administration_is_harmless_or_refused():
     SimReplicas(3).run(script)
 
 
-def test_each_refusal_names_a_remedy_that_needs_no_other_member(monkeypatch):
+def test_each_refusal_names_a_remedy_that_needs_no_other_member():
     """A copy of a member's directory may serve an application, which creates its indexes first."""
-    bodies = create(), create(collection="missing"), {"profile": 2}
+    bodies = create(collection="missing"), {"profile": 2}
 
     async def script(replicas):
         node = await stopped_secondary(replicas)
@@ -123,11 +120,10 @@ def test_each_refusal_names_a_remedy_that_needs_no_other_member(monkeypatch):
                 with pytest.raises(MongoError, match="drop the database local"):
                     await command(replicas, node, body, "db")
             await command(replicas, node, {"dropDatabase": 1}, "local")
-            for body in bodies:
+            for body in (create(), *bodies):
                 await command(replicas, node, body, "db")
             assert list(indexes(node)) == ["a"]
 
-    monkeypatch.setattr(own_indexes, "_older_members", lambda *_: ["older:27017"])
     SimReplicas(3).run(script)
 
 
@@ -301,46 +297,6 @@ def test_a_prepared_transaction_does_not_hold_up_the_standalone():
         assert (ids(node), list(indexes(node))) == ({1, 2}, ["a"])
         assert (await command(replicas, node, {"validate": "c", "full": True}, "db"))["valid"]
 
-    SimReplicas(3).run(script)
-
-
-@pytest.mark.workload
-def test_indexes_stay_equal_while_a_member_has_an_older_version(monkeypatch):
-    older, describe = set(), heartbeats.describe
-
-    def as_older(replica_set):
-        status = describe(replica_set)
-        if replica_set.storage.engine.member.id in older:
-            del status["knowsOwnIndexes"]
-        return status
-
-    async def script(replicas):
-        primary, (node, other) = replicas.primary(), replicas.others()
-        await command(replicas, primary, create("b"), "db")
-        changes = create(), modify("b", hidden=True), {"dropIndexes": "c", "index": "b"}
-        host = other.member.replica_set.own_host
-        older.add(other.member.engine.member.id)
-        for is_older in True, False:
-            await asyncio.sleep(5)  # heartbeats
-            # The member restarts during the other's outage, and so relies on what it has stored.
-            for one in other, node:
-                one.cut_power()
-            await node.start()
-            await asyncio.sleep(5)
-            await node.stop()
-            async with standalone(node):
-                for body in changes:
-                    refused = pytest.raises(MongoError, match=f"later version on {host}. Change")
-                    with refused if is_older else contextlib.nullcontext():
-                        await command(replicas, node, body, "db")
-            older.clear()
-            for one in other, node:
-                await one.start()
-            await replicas.settled()
-            assert list(indexes(node)) == ["b" if is_older else "a"]
-
-    for module in heartbeats, replication:
-        monkeypatch.setattr(module, "describe", as_older)
     SimReplicas(3).run(script)
 
 

@@ -64,6 +64,32 @@ async def test_an_arbiter_hands_over_the_writes_of_a_lost_primary(replicas, one,
     assert not [path for path in arbiter.machine.disk.files() if path.startswith("/data/data")]
 
 
+@play({}, {}, ARBITER, options=StoreOptions())
+async def test_an_arbiter_keeps_only_what_a_member_lacks(replicas, one, two, arbiter):
+    def holds(text):
+        disk = arbiter.machine.disk
+        return any(text in disk.read(path) for path in disk.files())
+
+    await insert(replicas, one, "shared")
+    await asyncio.sleep(3)
+    assert not holds(b'"shared"')
+    two.cut_power()
+    await insert(replicas, one, "lacking")
+    await asyncio.sleep(30)
+    one.cut_power()
+    arbiter.cut_power()
+    assert holds(b'"lacking"')
+    await arbiter.start()
+    await two.start()
+    await replicas.until(lambda: set_of(two).is_primary)
+    assert ids(two) == {"shared", "lacking"}
+    await one.start()
+    for number in range(200):  # the journal is never idle
+        await insert(replicas, two, number)
+        await asyncio.sleep(0.05)
+    assert not holds(b'"lacking"')
+
+
 @pytest.mark.workload
 @play({}, {}, ARBITER)
 async def test_a_numeric_write_concern_does_not_count_an_arbiter(replicas, one, two, arbiter):

@@ -9,10 +9,9 @@ from parity.reads import scripts
 from parity.simulated import simulated
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.document_arrays import array_of
-from psdb_query.stages import sources
 from psdb_shardsvr.migration.range_deletion import Readers
 from psdb_shardsvr.pipelines.ports import Foreign
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_shardsvr.sharding.shard_filter import ShardFilter
 from psdb_store.columns import cache
 from psdb_store.columns.budget import COLUMN_BUDGET
@@ -86,7 +85,7 @@ def test_orphans_are_not_decoded(cluster, monkeypatch):
 def test_a_planned_count_reads_no_records(cluster, monkeypatch):
     cluster.aggregate({"$group": {"_id": "$amount"}})
     cluster.run(update="c", updates=[{"q": {"user": 7, "_id": 7}, "u": {"$set": {"kind": 6}}}])
-    monkeypatch.setattr(Source, "look_up", lambda *_: None)
+    monkeypatch.setattr(ReadSource, "look_up", lambda *_: None)
     read = []
     monkeypatch.setattr(Collection, "warm", lambda _, records: read.extend(records))
     assert cluster.run(count="c", query={"kind": {"$gte": 5}}, skip=6) == [680]
@@ -285,15 +284,12 @@ def test_uneven_deletes_leave_no_fragments(monkeypatch):
 
 
 @pytest.mark.workload
-def test_a_router_decodes_a_block_only_for_a_shard_that_declines_it(cluster, monkeypatch):
+def test_a_router_passes_a_block_on_without_decoding_it(cluster, monkeypatch):
     expected = [{"_id": 0, "n": 1200}, {"_id": 1, "n": 1200}]
-    decoded, decode, stage = [], bson_codec.try_decode_batch, sources.DocumentsStage
+    decoded, decode = [], bson_codec.try_decode_batch
     monkeypatch.setattr(bson_codec, "try_decode_batch", lambda b: decoded.extend(b) or decode(b))
     assert cluster.aggregate(*JOIN) == expected
     assert len(decoded) < 10
-    monkeypatch.setattr(sources, "DocumentsStage", lambda *a, **_: stage(*a, is_from_router=False))
-    assert cluster.aggregate(*JOIN) == expected
-    assert len(decoded) > len(EVENTS)
 
 
 @pytest.mark.workload

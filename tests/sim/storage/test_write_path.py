@@ -1,4 +1,4 @@
-"""One edit of `Target.check` adds a rule that every kind of write obeys."""
+"""One edit of `WriteTarget.check` adds a rule that every kind of write obeys."""
 
 from __future__ import annotations
 
@@ -73,10 +73,10 @@ def writes(v, n):
 
 @pytest.fixture
 def _new_rule(monkeypatch):
-    source = textwrap.dedent(inspect.getsource(target.Target.check))
+    source = textwrap.dedent(inspect.getsource(target.WriteTarget.check))
     names = dict(vars(target))
     exec(source.replace("\n        try:", f"\n        try:{RULE}"), names)
-    monkeypatch.setattr(target.Target, "check", names["check"])
+    monkeypatch.setattr(target.WriteTarget, "check", names["check"])
 
 
 @pytest.mark.sweep("validated")

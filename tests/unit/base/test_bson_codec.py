@@ -427,3 +427,22 @@ def test_an_array_of_documents_is_built_and_split(count, padding):
     for damaged in (array[:-2], bson_codec.encode({"0": 1}), b""):
         with pytest.raises(MongoError, match="array of documents"):
             bson_codec.documents_in(damaged)
+
+
+@pytest.mark.parametrize(
+    ("doc", "named"),
+    [
+        ({"_id": 7, "s": "XX"}, "_id: 7"),
+        ({"s": ["XX"], "_id": "late"}, '_id: "late"'),
+        ({"_id": {"a": 1}, "part": {"_id": 2, "XX": 1}}, "_id: {'a': 1}"),
+        ({"_id": "aXX"}, '_id: "a\\xff\\xfe"'),
+        ({"insert": "c", "documents": [{"_id": 1}, {"_id": 2, "s": "XX"}]}, "_id: 2"),
+        ({"_id": {"a": "XX"}}, "unknown _id"),
+        ({"s": "XX"}, "unknown _id"),
+    ],
+)
+def test_the_error_for_invalid_text_names_the_document(doc: dict[str, Any], named: str) -> None:
+    with pytest.raises(MongoError) as caught:
+        bson_codec.decode(bson_codec.encode(doc).replace(b"XX", b"\xff\xfe"))
+    assert caught.value.code == Code.INVALID_BSON
+    assert caught.value.message.endswith(f"in object with {named}")

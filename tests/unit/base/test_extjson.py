@@ -72,7 +72,7 @@ def line_of(doc: dict[str, Any]) -> bytes:
 )
 def test_readable_lines(value: Any, text: str) -> None:
     doc = {"f": value}
-    assert line_of(doc) == extjson.older_line(line_of(doc)) == b'{"f":%b}' % text.encode()
+    assert line_of(doc) == b'{"f":%b}' % text.encode()
     assert extjson.raw_from_line(orjson.loads(line_of(doc))) == bson_codec.encode(doc)
 
 
@@ -114,14 +114,12 @@ def test_exact_lines_have_a_readable_side(value: Any, readable: Any) -> None:
     ],
     ids=lambda value: value if type(value) is str else "",
 )
-def test_lines_that_are_exact_only_for_older_readers(value: Any, text: str) -> None:
+def test_dollar_names_and_special_doubles_need_no_exact_form(value: Any, text: str) -> None:
     raw, line = bson_codec.encode(doc := {"f": value}), b'{"f":%b}' % text.encode()
     assert [line_of(doc)] == extjson.document_lines([doc]) == [line]
     decoded = [bson_codec.decode_plain(raw), *bson_codec.decode_all_plain([raw, raw])]
     assert repr(decoded) == repr([doc] * 3)
-    older = orjson.loads(extjson.older_line(line))
-    assert list(older) == ["$psdbExact", "readable"]
-    assert extjson.raw_from_line(older) == extjson.raw_from_line(orjson.loads(line)) == raw
+    assert extjson.raw_from_line(orjson.loads(line)) == raw
 
 
 @pytest.mark.parametrize("name", sorted(extjson.TYPE_TAGS))
@@ -185,7 +183,6 @@ def test_every_document_survives_its_line(doc: dict[str, Any]) -> None:
     parsed = orjson.loads(line)
     assert extjson.raw_from_line(parsed) == raw
     assert bson_codec.encode(extjson.from_json(parsed)) == raw
-    assert extjson.raw_from_line(orjson.loads(extjson.older_line(line))) == raw
     assert read_document(orjson.loads(line), line.count(b'{"$'))[0] == raw
     if batch := extjson.plain_lines([raw, raw], raw + raw, 200):
         assert batch[1] == [line, line]

@@ -9,7 +9,7 @@ import pytest
 from bson import Int64
 
 from psdb_base.encoding.bson_codec import encode
-from psdb_query.columnar.expressions.core import Scope, _kernel_of
+from psdb_query.columnar.expressions.core import ColumnScope, _kernel_of
 from psdb_query.columnar.fallback import attempt
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.expressions.core import compile_expression
@@ -57,7 +57,7 @@ def test_a_kernel_agrees_with_row_code(spec):
             | {"x": rng.choice(values)}
             for _ in range(12)
         ]
-        found = attempt(_kernel_of(expr.operator), expr, Scope(stored_batch(documents), {}))
+        found = attempt(_kernel_of(expr.operator), expr, ColumnScope(stored_batch(documents), {}))
         if found is not None:
             vectorized += 1
             expected = [expr.evaluate(document, {}) for document in documents]

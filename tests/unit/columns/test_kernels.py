@@ -20,7 +20,7 @@ from psdb_query.columnar import ordering, windows
 from psdb_query.columnar.accumulators import REDUCERS
 from psdb_query.columnar.bson_projection import project, selection_of
 from psdb_query.columnar.column import Column, batch_of
-from psdb_query.columnar.expressions.core import Scope, _kernel_of, evaluate
+from psdb_query.columnar.expressions.core import ColumnScope, _kernel_of, evaluate
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.pipeline import ColumnPipeline
 from psdb_query.columnar.sorting import SortKeys
@@ -120,7 +120,7 @@ def test_rounding_near_ties(digits):
     values = [n / 1000 for n in range(-3000, 3000, 5)] + [1e300, -1e-300, math.inf, 2.0**52 + 0.5]
     expr = compile_expression({"$round": ["$x", digits]}, CTX)
     documents = [{"x": value} for value in values]
-    found = attempt(evaluate, expr, Scope(batch_of(documents), {})).values()
+    found = attempt(evaluate, expr, ColumnScope(batch_of(documents), {})).values()
     assert comparable(found) == comparable([expr.evaluate(one, {}) for one in documents])
 
 

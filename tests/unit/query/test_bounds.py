@@ -21,7 +21,7 @@ from psdb_base.errors import MongoError
 from psdb_query.bounds import intervals as bounds
 from psdb_query.bounds.formatting import bounds_text, value_text
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
-from psdb_query.bounds.intervals import FieldBounds, Scope, field_bounds
+from psdb_query.bounds.intervals import BoundsScope, FieldBounds, field_bounds
 from psdb_query.bounds.keys import component_ends, split
 from psdb_query.bounds.ranges import FieldEncoding, key_ranges
 from psdb_query.context import DEFAULT_CONTEXT
@@ -41,7 +41,7 @@ FULL = ["[MinKey, MaxKey]"]
 
 def bounds_of(condition: Any, *, multikey: bool = False) -> FieldBounds:
     tree = compile_filter({"a": condition}, DEFAULT_CONTEXT).tree
-    return field_bounds(tree, Scope(multikey=multikey))
+    return field_bounds(tree, BoundsScope(multikey=multikey))
 
 
 # condition, intervals, exact
@@ -203,7 +203,7 @@ def test_bounds_let_through_what_matches(condition: Any, value: Any, missing: bo
         filter_ = compile_filter({"a": condition}, DEFAULT_CONTEXT)
     except MongoError:
         reject()  # an operand that the language refuses
-    found = field_bounds(filter_.tree, Scope())
+    found = field_bounds(filter_.tree, BoundsScope())
     document = {} if missing else {"a": value}
     key = order.key(document.get("a"))
     within = bounds.contains(found.intervals, key)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 from itertools import pairwise, product
+from string import ascii_lowercase
 from typing import Any
 
 import pytest
@@ -16,7 +17,7 @@ from hypothesis import strategies as st
 from psdb_base.errors import MongoError
 from psdb_query.collation import fallback_keys
 from psdb_query.collation.spec import Collation
-from psdb_query.collation.tables import DEFAULTS, LOCALES
+from psdb_query.collation.tables import DEFAULTS, LOCALES, ORDERED_WITHOUT_ICU
 from psdb_query.context import CompileContext
 from support.filter_kit import find
 
@@ -343,3 +344,20 @@ def test_filters_compare_by_the_collation(case: tuple[int, Spec, list[int]]) -> 
     strength, spec, expected = case
     ctx = CompileContext(collation=collation("en", strength=strength))
     assert find(WORDS, spec, ctx) == expected
+
+
+@needs_icu
+@pytest.mark.sweep("sv")
+@pytest.mark.parametrize("locale", sorted(ORDERED_WITHOUT_ICU))
+def test_a_locale_that_needs_no_icu_orders_its_alphabet_as_icu_does(locale: str) -> None:
+    import icu
+
+    letters = {*icu.LocaleData(locale).getExemplarSet(0, 0), *ascii_lowercase}
+    forms = {form for one in letters for form in (one, one.upper(), one.title())}
+    words = forms | {first + second for first in forms for second in letters}
+    for strength in (1, 2, 3):
+        spec = collation(locale, strength=strength, version="57.1")
+        approximate = fallback_keys.sort_keys(spec)
+        for a, b in pairwise(sorted(words, key=spec.sort_key)):
+            assert approximate(a) <= approximate(b), (a, b)
+            assert (approximate(a) == approximate(b)) == (spec.sort_key(a) == spec.sort_key(b))

@@ -19,7 +19,7 @@ from bson import DatetimeMS, Int64
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_query.search.fulltext.query import parse_query
-from psdb_query.search.model import Scope
+from psdb_query.search.model import SearchScope
 from support.full_text_kit import SMALL_THRESHOLDS, Doc, Index, at_pause_points, static, text
 from support.slices import seeds, size
 from support.thresholds import shrunk
@@ -281,7 +281,7 @@ def test_a_search_sees_the_documents_at_its_start(seed: int) -> None:
         )
 
         with at_pause_points(sometimes_write):
-            results = query.search(index.contents, Scope())
+            results = query.search(index.contents, SearchScope())
             summary = results.summary()
         expected = naive(documents, operator)
         found = {hit.key: hit.score for hit in results.hits()}
@@ -367,7 +367,7 @@ def test_a_large_document_is_indexed_in_slices_and_appears_at_once() -> None:
     query, seen = parse_query(text("old new"), "$search"), []
 
     def search() -> None:
-        (hit,) = query.search(index.contents, Scope()).hits()
+        (hit,) = query.search(index.contents, SearchScope()).hits()
         seen.append(hit.score)
 
     with at_pause_points(search):

@@ -13,7 +13,7 @@ import pytest
 from psdb_base.errors import MongoError
 from psdb_query.geo import edge_index, match, sphere
 from psdb_query.geo.edge_index import EdgeIndex
-from psdb_query.geo.geojson import check_holes, parse_geometry, parse_stored
+from psdb_query.geo.geojson import check_new_shape, parse_geometry, parse_stored
 from psdb_query.geo.loops import Loop, Polygon, self_crossing
 from psdb_query.geo.shapes import Geometry
 from psdb_query.geo.sphere import TOLERANCE, Vector
@@ -209,7 +209,7 @@ def nested_lines(count: int) -> None:
 
 def many_holes(count: int) -> None:
     holes = [star(x, y, [0.01] * 4) for x, y in star(0, 40, [4.0] * (count // 10))[:-1]]
-    check_holes({"type": "Polygon", "coordinates": [star(0, 40, [5.0] * (count // 2)), *holes]})
+    check_new_shape({"type": "Polygon", "coordinates": [star(0, 40, [5.0] * (count // 2)), *holes]})
 
 
 def many_points(count: int) -> None:

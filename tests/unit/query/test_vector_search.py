@@ -11,7 +11,7 @@ from bson.decimal128 import Decimal128
 
 from psdb_base.errors import MongoError
 from psdb_query.search.engines import parse_definition, parse_query
-from psdb_query.search.model import Scope
+from psdb_query.search.model import SearchScope
 from support import search_kit as kit
 from support.full_text_kit import SMALL_THRESHOLDS, at_pause_points, settle
 from support.search_kit import Doc
@@ -30,9 +30,9 @@ def put(contents: Any, key: int, document: Doc | None) -> None:
     settle(contents, {key: document})
 
 
-def search(contents: Any, stage: Doc, scope: Scope | None = None) -> list[Doc]:
+def search(contents: Any, stage: Doc, scope: SearchScope | None = None) -> list[Doc]:
     query = parse_query("$vectorSearch", stage["$vectorSearch"])
-    hits = query.search(contents, scope or Scope()).hits()
+    hits = query.search(contents, scope or SearchScope()).hits()
     return [{"_id": hit.key, "score": hit.score} for hit in hits]
 
 
@@ -75,7 +75,7 @@ def test_results_equal_a_naive_search_under_writes(seed: int) -> None:
             orphans = set(rng.sample(range(1, 200), rng.choice([0, 50])))
             owned = {key: doc for key, doc in documents.items() if key not in orphans}
             scores = kit.vector_scores(owned, stage["$vectorSearch"], similarity)
-            kit.assert_best(search(contents, stage, Scope([*orphans])), scores, limit)
+            kit.assert_best(search(contents, stage, SearchScope([*orphans])), scores, limit)
 
 
 @pytest.mark.usefixtures("small_slices")

@@ -15,6 +15,7 @@ from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
 from psdb_server.dispatch import replies
 from psdb_server.peers.replica_set import ReplicaSetShard
+from psdb_wire import protocol
 from psdb_wire.connection import Connection
 from psdb_wire.frames import Message, build_op_msg, parse
 from psdb_wire.server import Server
@@ -55,6 +56,7 @@ class Member:
             "me": self.address,
             "setVersion": 1,
             "topologyVersion": {"processId": group.process, "counter": Int64(group.version)},
+            **protocol.STATEMENT,
         }
         if is_primary:
             reply["electionId"] = ObjectId(f"7fffffff{group.election:016x}")

@@ -63,7 +63,7 @@ def test_a_container_has_the_cores_of_its_quota(
 ) -> None:
     join_groups(tmp_path, monkeypatch, "0::/", {"cpu.max": text})
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8)), raising=False)
-    assert process_info.cores_available() == cores
+    assert control_groups.cores_available() == cores
 
 
 def test_the_machine_is_described() -> None:

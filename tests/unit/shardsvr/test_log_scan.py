@@ -32,17 +32,10 @@ def test_batches_begin_small_and_are_limited_by_size(backwards, monkeypatch):
     run(main, SimDisk())
 
 
-@pytest.mark.parametrize(
-    ("entry_format", "events", "documents"),
-    [(5, [0, 0, 0], [0, 1, 2]), (6, [-2, -1, 0], [-2, -1, 0])],
-)
-def test_only_the_new_format_gives_effects_earlier_times(entry_format, events, documents):
-    """Older members derive the same resume tokens and oplog from the entries that they read."""
-
+def test_the_effects_of_an_entry_end_at_its_time():
     async def main(world):
         engine = await open_engine(world)
         c = await engine.create_collection("d", "c", {})
-        engine.writer.entry_format = entry_format
         with engine.unit("update") as unit:
             for n in range(3):
                 unit.put(c, {"_id": n})
@@ -50,8 +43,8 @@ def test_only_the_new_format_gives_effects_earlier_times(entry_format, events, d
         await engine.committed(index)
         (entry,) = await engine.log_reader.read(index - 1, 1)
         time = engine.state.last_at
-        assert [change.time - time for change in changes_of(entry)] == events
-        for offset in documents:
+        assert [change.time - time for change in changes_of(entry)] == [-2, -1, 0]
+        for offset in (-2, -1, 0):
             scan = LogScan(engine, LATEST, {"ts": int_to_timestamp(time + offset)})
             assert [found - time for _, found in await scan.next()] == [offset]
 

@@ -17,6 +17,7 @@ STEPS = {
         "authorize",
         READ[0],
         "prepare conflicts",
+        "missed commits",
         *READ[1:],
         "raw data",
         "defaults",

@@ -19,7 +19,7 @@ from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.scheduling import paced_sort, pausing
 from psdb_base.scheduling.pausing import LargeDocuments
 from psdb_query.expressions import core
-from psdb_query.stages.joins import lookup_plans
+from psdb_query.stages.joins import join_algorithms
 from psdb_shardsvr.planning.access_paths import text
 from psdb_shardsvr.planning.stages import column_scan
 from support.slices import sample
@@ -34,7 +34,7 @@ def _frequent_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 200)
     monkeypatch.setattr(pausing, "CHUNK", 64)
     monkeypatch.setattr(paced_sort, "RUN", 256)
-    monkeypatch.setattr(lookup_plans, "LOOKUP_VALUES", 100)
+    monkeypatch.setattr(join_algorithms, "LOOKUP_VALUES", 100)
     monkeypatch.setattr(LargeDocuments, "seen", True)
 
 

@@ -32,7 +32,7 @@ def says(member: Member, connection: Connection, body: bytes, flags: int = 0) ->
 @pytest.mark.parametrize(
     ("greeting", "keys", "heard"),
     [
-        (None, (), True),  # the thread of a member of an earlier release
+        (None, (), False),
         (None, (b"key",), False),
         ({}, (), False),
         (CLAIM, (), True),

@@ -1,4 +1,4 @@
-"""The encoding of inserts, updates and deletes in log entry formats 1 and 2."""
+"""The encoding of inserts, updates and deletes in log entries."""
 
 from __future__ import annotations
 
@@ -85,39 +85,6 @@ def test_an_update_records_its_kind(case: str) -> None:
         assert effect.by == "update"
         if effect.diff is not None:
             assert encode(apply_diff(old, effect.diff)) == encode(new)
-
-    run(main, SimDisk())
-
-
-def test_format_1_matches_released_versions() -> None:
-    async def main(world: World) -> None:
-        engine = await open_engine(world)
-        engine.writer.entry_format = 1
-        c = await engine.create_collection("d", "capped", {"capped": True, "size": 9999, "max": 1})
-        with engine.unit("insert") as unit:
-            unit.insert(c, encode(SMALL), upsert=True)
-            unit.update(c, c.records[1], encode({**SMALL, "n": 2}), kind="operators")
-            unit.insert(c, encode({"_id": 2}))
-            index = unit.commit()
-        await engine.committed(index)
-        (entry,) = await engine.log_reader.read(index - 1, 1)
-        assert [name for name in entry.body if name != "c"] == [
-            "index",
-            "term",
-            "time",
-            "wall",
-            "commit",
-            "kind",
-            "effects",
-            "previous",
-        ]
-        where = {"ns": "d.capped", "ui": bytes(c.uuid).hex()}
-        assert entry.body["effects"] == [
-            {"op": "i", **where, "rid": 1, "o": SMALL},
-            {"op": "u", **where, "rid": 1, "o": {**SMALL, "n": 2}},
-            {"op": "i", **where, "rid": 2, "o": {"_id": 2}},
-            {"op": "d", **where, "rid": 1, "k": {"_id": 1}},
-        ]
 
     run(main, SimDisk())
 

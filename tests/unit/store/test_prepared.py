@@ -283,13 +283,9 @@ def test_changes_of_the_catalog_wait_for_the_decision(committed: bool) -> None:
     run(scenario, SimDisk())
 
 
-@pytest.mark.parametrize("entries", [1, 3])
-def test_a_collection_created_in_a_transaction_appears_with_its_documents(entries: int) -> None:
-    """The collection never exists without them, unless a member reads only the older format."""
-
+def test_a_collection_created_in_a_transaction_appears_with_its_documents() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world)
-        engine.writer.entry_format = entries
         transaction = engine.transactions.begin()
         made = transaction.make("db", "made", {"x": 1})
         transaction.add_index(made, {"v": 2, "key": {"n": 1}, "name": "n_1"})
@@ -305,8 +301,7 @@ def test_a_collection_created_in_a_transaction_appears_with_its_documents(entrie
             c = other.collection("db", "made")
             counts.append(None if c is None else (c.count, list(c.indexes)))
             check_consistent(other)
-        assert counts[-1] == (1, ["_id_", "n_1"])
-        assert len(counts) == (1 if entries == 3 else 3)
+        assert counts == [(1, ["_id_", "n_1"])]
         await engine.close()
 
     run(scenario, SimDisk())

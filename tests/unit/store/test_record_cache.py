@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import errno
+import gc
 import random
 import sys
+import weakref
 from collections import deque
 from collections.abc import Iterator
 from typing import Any
@@ -411,3 +413,20 @@ def test_ids_of_all_kinds_are_found_without_reading_documents(ids: list[Any]) ->
         check_consistent(engine)
 
     run(scenario, SimDisk())
+
+
+def test_a_closed_cache_does_not_keep_the_owner_of_its_engine() -> None:
+    class Owner:
+        pass
+
+    async def scenario(world: World) -> None:
+        owner = Owner()
+        owner.engine, _ = await filled(world)
+        owner.engine.record_cache.uses_blocks = lambda owner=owner: bool(owner)
+        await owner.engine.close()
+        owners.append(weakref.ref(owner))
+
+    owners = []
+    run(scenario, SimDisk())
+    gc.collect()
+    assert [owner() for owner in owners] == [None]

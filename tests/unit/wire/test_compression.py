@@ -63,6 +63,16 @@ def test_zstd_frames_without_a_content_size():
             decompress(wrap(data, size, 3), NAMES)
 
 
+def test_a_zstd_stream_with_the_window_of_the_highest_level():
+    inner = MESSAGE[16:]
+    window = zstandard.ZstdCompressionParameters.from_level(22).window_log
+    parameters = zstandard.ZstdCompressionParameters.from_level(1, window_log=window)
+    stream = zstandard.ZstdCompressor(compression_params=parameters).compressobj()
+    data = stream.compress(inner) + stream.flush()
+    assert zstandard.get_frame_parameters(data).window_size == 2**27
+    assert decompress(wrap(data, len(inner), 3), NAMES)[0] == MESSAGE
+
+
 @pytest.mark.sweep("snappy")
 @pytest.mark.parametrize("name", ["snappy", "zlib", "zstd"])
 def test_a_bomb_is_refused_for_its_declared_size_or_its_real_one(name):

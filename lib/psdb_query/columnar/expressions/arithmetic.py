@@ -27,7 +27,7 @@ from psdb_query.columnar.column import (
     widened,
 )
 from psdb_query.columnar.decimals import Scaled, elementwise
-from psdb_query.columnar.expressions.core import Kernel, Scope, strict
+from psdb_query.columnar.expressions.core import ColumnScope, Kernel, strict
 from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.ordering import EXACT_BITS
 from psdb_query.columnar.segments import Array, Floats, Ints
@@ -154,7 +154,7 @@ def _former_modulo(left: Column, right: Column) -> Column:
     return _modulo(left, right)
 
 
-def _remainder(expr: Expr, scope: Scope) -> Column:
+def _remainder(expr: Expr, scope: ColumnScope) -> Column:
     is_former = Former.INTEGER_REMAINDER.applies(expr.version)
     return _null_propagating(_former_modulo if is_former else _modulo)(expr, scope)
 

@@ -26,8 +26,8 @@ from psdb_query.columnar.column import (
 )
 from psdb_query.columnar.decimals import Scaled
 from psdb_query.columnar.expressions.core import (
+    ColumnScope,
     Kernel,
-    Scope,
     evaluate,
     kept_elements,
     nullish,
@@ -86,7 +86,7 @@ def _contains(value: Column, operand: Column) -> Column:
     return Column.uniform(BOOL, segment_sums(equal, lengths) > 0)
 
 
-def _in(expr: Expr, scope: Scope) -> Column:
+def _in(expr: Expr, scope: ColumnScope) -> Column:
     require(not expr.operands[1].is_constant)  # row code looks a value up in a set
     return strict(_contains)(expr, scope)
 
@@ -126,7 +126,7 @@ def concatenated(*operands: Column) -> Column:
     return arrays(lengths.sum(axis=1), elements.take(ranges(starts.ravel(), lengths.ravel())))
 
 
-def _zip(expr: Expr, scope: Scope) -> Column:
+def _zip(expr: Expr, scope: ColumnScope) -> Column:
     require(not expr.argument.get("useLongestLength"))
     starts, lengths, elements = _side_by_side(operands_of(expr, scope))
     counts = lengths.min(axis=1)
@@ -144,7 +144,7 @@ def _reversed(operand: Column) -> Column:
 # Selection and sorting
 
 
-def _count_of(expr: Expr, scope: Scope) -> tuple[Column, int]:
+def _count_of(expr: Expr, scope: ColumnScope) -> tuple[Column, int]:
     """Return the `input` and the constant `n` of an operator such as `$firstN`."""
     operands = dict(zip(expr.argument, expr.operands, strict=True))
     require(operands["n"].is_constant)
@@ -153,7 +153,7 @@ def _count_of(expr: Expr, scope: Scope) -> tuple[Column, int]:
     return source, min(check_n(operands["n"].value), ELEMENTS_MAX)
 
 
-def _edge_n(expr: Expr, scope: Scope, *, last: bool) -> Column:
+def _edge_n(expr: Expr, scope: ColumnScope, *, last: bool) -> Column:
     source, n = _count_of(expr, scope)
     starts, lengths, elements = source.spans()
     counts = np.minimum(lengths, n)
@@ -177,7 +177,7 @@ def _slice(source: Column, *numbers: Column) -> Column:
     return arrays(end - first, elements.take(ranges(starts + first, end - first)))
 
 
-def _extreme_n(expr: Expr, scope: Scope, *, greatest: bool) -> Column:
+def _extreme_n(expr: Expr, scope: ColumnScope, *, greatest: bool) -> Column:
     return _sorted(*_count_of(expr, scope), descending=greatest)
 
 
@@ -211,7 +211,7 @@ def _ordered_doubles(bits: Ints) -> Ints:
 
 
 def _for_each(
-    body: Expr, source: Column, element: str, index: str, scope: Scope
+    body: Expr, source: Column, element: str, index: str, scope: ColumnScope
 ) -> tuple[Ints, Column, Column]:
     """Return the lengths of arrays, their elements, and the value of `body` for each element."""
     lengths, elements = source.elements()
@@ -220,7 +220,7 @@ def _for_each(
     return lengths, elements, evaluate(body, inner)
 
 
-def _loop(expr: Expr, scope: Scope) -> tuple[Column, Ints, Column, Column]:
+def _loop(expr: Expr, scope: ColumnScope) -> tuple[Column, Ints, Column, Column]:
     """Return the input of `$map` or `$filter`, and the results of `_for_each`."""
     source = evaluate(expr.operands[0], scope)
     element, index = expr.argument.get("as", "this"), expr.argument.get("arrayIndexAs", "IDX")
@@ -228,20 +228,20 @@ def _loop(expr: Expr, scope: Scope) -> tuple[Column, Ints, Column, Column]:
     return source, *_for_each(expr.operands[-1], source, element, index, scope)
 
 
-def _map(expr: Expr, scope: Scope) -> Column:
+def _map(expr: Expr, scope: ColumnScope) -> Column:
     source, lengths, _, results = _loop(expr, scope)
     if results.kinds & (IN_DICTIONARY | IN_HEAP):
         require(lengths.max() <= _MAPPED_VALUES_MAX)
     return arrays(lengths, results.null_if_missing()).blank(nullish(source), NULL)
 
 
-def _filter(expr: Expr, scope: Scope) -> Column:
+def _filter(expr: Expr, scope: ColumnScope) -> Column:
     require("limit" not in expr.argument)
     source, lengths, elements, results = _loop(expr, scope)
     return kept_elements(lengths, elements, truth(results)).blank(nullish(source), NULL)
 
 
-def _reduce(expr: Expr, scope: Scope) -> Column:
+def _reduce(expr: Expr, scope: ColumnScope) -> Column:
     """Take one step in all arrays at a time. The accumulated values must be scalars."""
     source, initial, body = expr.operands
     defaults = {"as": "this", "valueAs": "value", "arrayIndexAs": "IDX"}
@@ -266,7 +266,7 @@ def _reduce(expr: Expr, scope: Scope) -> Column:
 
 
 def _running_sum(
-    body: Expr, names: list[str], inputs: Column, initial: Column, scope: Scope
+    body: Expr, names: list[str], inputs: Column, initial: Column, scope: ColumnScope
 ) -> Column:
     """Reduce with an `$add` of the accumulated value and a term, evaluating all terms at once."""
     element, accumulated, index = names
@@ -358,7 +358,7 @@ def _percentiles(source: Column, fractions: list[float]) -> Column:
     return ordered.take(positions).blank(is_empty, NULL)
 
 
-def _percentile(expr: Expr, scope: Scope) -> Column:
+def _percentile(expr: Expr, scope: ColumnScope) -> Column:
     source, p = expr.operands
     require(p.is_constant)
     fractions = fractions_of(p.value)

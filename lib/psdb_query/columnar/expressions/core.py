@@ -45,7 +45,7 @@ _ROW_STEPS: Final = 10
 _VALUE_BYTES_MAX: Final = 32 * 1024 * 1024
 
 
-class Scope(Struct, frozen=True):
+class ColumnScope(Struct, frozen=True):
     """The inputs of an expression.
 
     Attributes:
@@ -61,15 +61,15 @@ class Scope(Struct, frozen=True):
     def __len__(self) -> int:
         return len(self.documents)
 
-    def take(self, selected: Array) -> Scope:
+    def take(self, selected: Array) -> ColumnScope:
         variables = {name: column.take(selected) for name, column in self.variables.items()}
-        return Scope(self.documents.take(selected), self.env, variables)
+        return ColumnScope(self.documents.take(selected), self.env, variables)
 
-    def binding(self, variables: Mapping[str, Column]) -> Scope:
-        return Scope(self.documents, self.env, {**self.variables, **variables})
+    def binding(self, variables: Mapping[str, Column]) -> ColumnScope:
+        return ColumnScope(self.documents, self.env, {**self.variables, **variables})
 
 
-Kernel: TypeAlias = Callable[[Expr, Scope], Column]
+Kernel: TypeAlias = Callable[[Expr, ColumnScope], Column]
 """The vectorized form of an operator. It may raise UnsupportedError."""
 
 
@@ -78,7 +78,7 @@ def is_vectorizable(expr: Expr) -> bool:
     return VOLATILE not in expr.variables
 
 
-def evaluate(expr: Expr, scope: Scope) -> Column:
+def evaluate(expr: Expr, scope: ColumnScope) -> Column:
     """Evaluate an expression for every row."""
     if not len(scope):
         return Column.filled(MISSING, 0)
@@ -99,7 +99,7 @@ def evaluate(expr: Expr, scope: Scope) -> Column:
     return Column.of(list(map(expr.function, *map(paced, values)))).take(groups)
 
 
-def operands_of(expr: Expr, scope: Scope) -> list[Column]:
+def operands_of(expr: Expr, scope: ColumnScope) -> list[Column]:
     return [evaluate(operand, scope) for operand in expr.operands]
 
 
@@ -117,7 +117,7 @@ def _kernel_of(operator: str) -> Kernel | None:
     return kernel
 
 
-def by_rows(expr: Expr, scope: Scope) -> Column:
+def by_rows(expr: Expr, scope: ColumnScope) -> Column:
     """Run the row implementation once for each distinct combination of inputs."""
     documents, inputs = pruned(scope.documents, expr.paths)
     bound = {name: column for name, column in scope.variables.items() if name in expr.variables}
@@ -189,13 +189,13 @@ def read_path(column: Column, parts: Sequence[str]) -> Column:
     return direct.replaced(at, kept_elements(lengths, found, found.tags != MISSING))
 
 
-def _variable(expr: Expr, scope: Scope) -> Column:
+def _variable(expr: Expr, scope: ColumnScope) -> Column:
     name, parts = expr.argument
     require(name in scope.variables)
     return read_path(scope.variables[name], parts)
 
 
-def _object(expr: Expr, scope: Scope) -> Column:
+def _object(expr: Expr, scope: ColumnScope) -> Column:
     fields: dict[str, Any] = dict(zip(expr.argument, operands_of(expr, scope), strict=True))
     if repeats(expr.argument):  # row code checks that nested values do not grow exponentially
         require(all(column.kinds.isdisjoint(IN_HEAP) for column in fields.values()))

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias
 from psdb_base.former_behavior import Former
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import DATE, INT, INTEGERS, LONG, NULL, NULLISH, Column
-from psdb_query.columnar.expressions.core import Kernel, Scope, by_rows, evaluate, nullish
+from psdb_query.columnar.expressions.core import ColumnScope, Kernel, by_rows, evaluate, nullish
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.nested import with_fields
 from psdb_query.columnar.segments import Ints, factorize
@@ -81,7 +81,7 @@ def _options(expr: Expr) -> dict[str, Any]:
     return options
 
 
-def _local_times(expr: Expr, scope: Scope) -> tuple[Ints, list[Ints]]:
+def _local_times(expr: Expr, scope: ColumnScope) -> tuple[Ints, list[Ints]]:
     """Return the local time of each date, and the other keys on which a result depends."""
     options = _options(expr)
     varying = [operand for operand in expr.operands if not operand.is_constant]
@@ -93,17 +93,17 @@ def _local_times(expr: Expr, scope: Scope) -> tuple[Ints, list[Ints]]:
     return dates.data + offsets, [dates.tags, offsets]
 
 
-def _by_keys(keys: list[Ints], expr: Expr, scope: Scope) -> Column:
+def _by_keys(keys: list[Ints], expr: Expr, scope: ColumnScope) -> Column:
     groups, first = factorize(keys, len(scope))
     return by_rows(expr, scope.take(first)).take(groups)
 
 
-def _by_period(periods: list[Period], expr: Expr, scope: Scope) -> Column:
+def _by_period(periods: list[Period], expr: Expr, scope: ColumnScope) -> Column:
     local, keys = _local_times(expr, scope)
     return _by_keys([*keys, *(period(local) for period in periods)], expr, scope)
 
 
-def _to_parts(expr: Expr, scope: Scope) -> Column:
+def _to_parts(expr: Expr, scope: ColumnScope) -> Column:
     local, keys = _local_times(expr, scope)
     days = _by_keys([*keys, _DAY(local)], expr, scope)
     times = {name: Column.uniform(INT, period(local)) for name, period in _TIME_PARTS.items()}
@@ -120,7 +120,7 @@ def _offsets(zone: Zone, instants: Ints) -> Ints:
     return offsets
 
 
-def _to_string(expr: Expr, scope: Scope) -> Column:
+def _to_string(expr: Expr, scope: ColumnScope) -> Column:
     text = _options(expr).get("format", ISO_UTC)
     require(type(text) is str)
     letters = sorted({letter for letter, _ in parse_format(text, TO_STRING_LETTERS) if letter})
@@ -128,7 +128,7 @@ def _to_string(expr: Expr, scope: Scope) -> Column:
     return _by_period(list(dict.fromkeys(map(_OF_SPECIFIER.__getitem__, letters))), expr, scope)
 
 
-def _truncate(expr: Expr, scope: Scope) -> Column:
+def _truncate(expr: Expr, scope: ColumnScope) -> Column:
     options = _options(expr)
     period = _OF_UNIT.get(options["unit"])
     # In a time zone, bins shorter than a day are not aligned with the local clock.
@@ -154,7 +154,7 @@ def _within(column: Column, kinds: frozenset[int], bits: int) -> Column:
     return column
 
 
-def _dates(expr: Expr, scope: Scope) -> Column:
+def _dates(expr: Expr, scope: ColumnScope) -> Column:
     return _within(evaluate(expr, scope), frozenset((DATE,)), _DATE_BITS)
 
 
@@ -165,7 +165,7 @@ def _unit(expr: Expr) -> str:
     return str(unit)
 
 
-def _add(sign: int, expr: Expr, scope: Scope) -> Column:
+def _add(sign: int, expr: Expr, scope: ColumnScope) -> Column:
     unit, operands = _unit(expr), dict(zip(expr.argument, expr.operands, strict=False))
     require(unit in _UNIT_MS)
     dates = _dates(operands["startDate"], scope)
@@ -175,7 +175,7 @@ def _add(sign: int, expr: Expr, scope: Scope) -> Column:
     return moved.blank(nullish(dates) | nullish(amounts), NULL)
 
 
-def _difference(expr: Expr, scope: Scope) -> Column:
+def _difference(expr: Expr, scope: ColumnScope) -> Column:
     unit = _unit(expr)
     require(unit in _UNIT_MS or unit in _UNIT_MONTHS)
     end, start = (_dates(operand, scope) for operand in expr.operands[1:])  # as they were compiled

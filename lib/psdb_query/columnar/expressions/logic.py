@@ -11,7 +11,14 @@ from typing import Any, Final
 
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import BOOL, INT, Column
-from psdb_query.columnar.expressions.core import Kernel, Scope, evaluate, nullish, strict, truth
+from psdb_query.columnar.expressions.core import (
+    ColumnScope,
+    Kernel,
+    evaluate,
+    nullish,
+    strict,
+    truth,
+)
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.ordering import compare
 from psdb_query.expressions.core import Expr
@@ -21,7 +28,7 @@ def _comparison(relation: Callable[[Any, Any], Any]) -> Kernel:
     return strict(lambda left, right: Column.uniform(BOOL, relation(compare(left, right), 0)))
 
 
-def _short_circuit(expr: Expr, scope: Scope, *, decisive: bool) -> Column:
+def _short_circuit(expr: Expr, scope: ColumnScope, *, decisive: bool) -> Column:
     undecided = np.arange(len(scope))
     for operand in expr.operands:
         undecided = undecided[truth(evaluate(operand, scope.take(undecided))) != decisive]
@@ -30,7 +37,7 @@ def _short_circuit(expr: Expr, scope: Scope, *, decisive: bool) -> Column:
     return Column.uniform(BOOL, results)
 
 
-def _branches(expr: Expr, scope: Scope) -> Column:
+def _branches(expr: Expr, scope: ColumnScope) -> Column:
     """Evaluate `$cond` or `$switch`: pairs of a condition and a result, then any default."""
     operands: Sequence[Expr] = expr.operands
     undecided, parts = np.arange(len(scope)), []
@@ -44,7 +51,7 @@ def _branches(expr: Expr, scope: Scope) -> Column:
     return Column.scatter(parts, len(scope))
 
 
-def _if_null(expr: Expr, scope: Scope) -> Column:
+def _if_null(expr: Expr, scope: ColumnScope) -> Column:
     undecided, parts = np.arange(len(scope)), []
     for operand in expr.operands:
         values = evaluate(operand, scope.take(undecided))
@@ -53,7 +60,7 @@ def _if_null(expr: Expr, scope: Scope) -> Column:
     return Column.scatter(parts, len(scope))
 
 
-def _let(expr: Expr, scope: Scope) -> Column:
+def _let(expr: Expr, scope: ColumnScope) -> Column:
     *values, body = expr.operands
     require("CURRENT" not in expr.argument)
     bound = {name: evaluate(v, scope) for name, v in zip(expr.argument, values, strict=True)}

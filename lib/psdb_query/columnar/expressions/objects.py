@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_query.columnar.column import BOOL, IN_HEAP, MISSING, NUMBERS, OBJECT, OTHER, Column
-from psdb_query.columnar.expressions.core import Kernel, Scope, evaluate, operands_of, strict
+from psdb_query.columnar.expressions.core import ColumnScope, Kernel, evaluate, operands_of, strict
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.nested import with_fields
 from psdb_query.columnar.segments import factorize
@@ -24,7 +24,7 @@ def _type(operand: Column) -> Column:
     return Column.of(list(map(type_name, operand.take(first).values()))).take(groups)
 
 
-def _merge_objects(expr: Expr, scope: Scope) -> Column:
+def _merge_objects(expr: Expr, scope: ColumnScope) -> Column:
     """Handle the usual case, in which object literals set some fields of an object."""
     require(len(expr.operands) > 1)
     first, *literals = expr.operands

@@ -16,14 +16,14 @@ from psdb_query.columnar.column import (
     Column,
     used_strings,
 )
-from psdb_query.columnar.expressions.core import Kernel, Scope, evaluate, strict
+from psdb_query.columnar.expressions.core import ColumnScope, Kernel, evaluate, strict
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.nested import arrays, distinct_rows
 from psdb_query.columnar.segments import Ints
 from psdb_query.expressions.core import Expr
 
 
-def _texts(expr: Expr, scope: Scope) -> tuple[list[str], Ints]:
+def _texts(expr: Expr, scope: ColumnScope) -> tuple[list[str], Ints]:
     """Evaluate an operand that must be a string. Return the strings, and the one of each row."""
     column = evaluate(expr, scope)
     require(column.kinds == {STRING})
@@ -39,12 +39,12 @@ def _to_string(operand: Column) -> Column:
     return Column.uniform(STRING, operand.data, operand.strings)
 
 
-def _length(expr: Expr, scope: Scope) -> Column:
+def _length(expr: Expr, scope: ColumnScope) -> Column:
     texts, codes = _texts(expr.operands[0], scope)
     return Column.uniform(INT, np.fromiter(map(len, texts), np.int64)[codes])
 
 
-def _byte_length(expr: Expr, scope: Scope) -> Column:
+def _byte_length(expr: Expr, scope: ColumnScope) -> Column:
     texts, codes = _texts(expr.operands[0], scope)
     return Column.uniform(INT, np.fromiter(map(len, map(str.encode, texts)), np.int64)[codes])
 
@@ -57,7 +57,7 @@ def _concat(*operands: Column) -> Column:
     return Column.uniform(STRING, codes, list(map("".join, zip(*parts, strict=True))))
 
 
-def _substring(expr: Expr, scope: Scope) -> Column:
+def _substring(expr: Expr, scope: ColumnScope) -> Column:
     source, *bounds = expr.operands
     require(all(type(bound.value) is int and 0 <= bound.value < 2**31 for bound in bounds))
     start, end = bounds[0].value, bounds[0].value + bounds[1].value
@@ -65,7 +65,7 @@ def _substring(expr: Expr, scope: Scope) -> Column:
     return Column.of([text[start:end] for text in texts]).take(codes)
 
 
-def _split(expr: Expr, scope: Scope) -> Column:
+def _split(expr: Expr, scope: ColumnScope) -> Column:
     source, separator = expr.operands[0], expr.operands[1].value
     require(type(separator) is str and separator)
     texts, codes = _texts(source, scope)

@@ -14,7 +14,7 @@ from psdb_query.accumulators.core import Accumulator
 from psdb_query.accumulators.table import VECTORIZED
 from psdb_query.columnar.accumulators import Groups, contenders, reducer_of
 from psdb_query.columnar.column import IN_HEAP, OBJECT, Column, Heap, Names, batch_of
-from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
+from psdb_query.columnar.expressions.core import ColumnScope, evaluate, is_vectorizable
 from psdb_query.columnar.fallback import attempt, count_kernel, require
 from psdb_query.columnar.nested import distinct_rows, pruned
 from psdb_query.columnar.ordering import collated, sort_keys
@@ -124,7 +124,7 @@ class Group(ColumnStage[GroupStage]):
         pending: list[_Inputs] = []
         async for batch in source:
             await run.ports.yield_point(len(batch))
-            inputs = attempt(self._evaluate, Scope(batch, run.env))
+            inputs = attempt(self._evaluate, ColumnScope(batch, run.env))
             if inputs is not None:
                 self.vectorized_rows += len(batch)
                 pending.append(inputs)
@@ -138,7 +138,7 @@ class Group(ColumnStage[GroupStage]):
         if pending:
             yield _Inputs.concat(pending)
 
-    def _evaluate(self, scope: Scope) -> _Inputs:
+    def _evaluate(self, scope: ColumnScope) -> _Inputs:
         key = self.stage.key
         buckets = None
         if isinstance(key, BucketKey):
@@ -200,7 +200,7 @@ async def _take_documents(
         at += len(batch)
 
 
-def _buckets(key: BucketKey, scope: Scope, collation: Collation | None) -> Column:
+def _buckets(key: BucketKey, scope: ColumnScope, collation: Collation | None) -> Column:
     """Return the `_id` of each row's bucket, by binary search."""
     values, boundaries = evaluate(key.group_by, scope), Column.of(key.boundaries)
     *by_type, ranks = sort_keys(collated(Column.concat([values, boundaries]), collation))

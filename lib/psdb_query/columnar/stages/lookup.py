@@ -11,14 +11,14 @@ from psdb_query.columnar.nested import arrays, distinct_rows, pruned, with_field
 from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
 from psdb_query.columnar.stages.unwind import Unwind
 from psdb_query.stages.batch_sizes import BatchSizer, memory_of
+from psdb_query.stages.joins.join_algorithms import Join, RandomViewJoin
 from psdb_query.stages.joins.lookup import LookupStage
-from psdb_query.stages.joins.lookup_plans import Join, RandomViewJoin
 from psdb_query.stages.joins.planner import plan_join
 from psdb_query.stages.model import Run
 from psdb_query.stages.ports import Batch
 
 
-class Lookup(ColumnStage[LookupStage]):
+class ColumnJoin(ColumnStage[LookupStage]):
     @property
     def is_supported(self) -> bool:
         return self.stage.pipeline is None and "." not in self.stage.as_path
@@ -67,4 +67,4 @@ async def _matches(join: Join, keys: Column, run: Run) -> list[Batch]:
     return found
 
 
-STAGES: Final = {"$lookup": Lookup}
+STAGES: Final = {"$lookup": ColumnJoin}

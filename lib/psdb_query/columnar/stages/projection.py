@@ -6,7 +6,12 @@ from typing import Final
 
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import ARRAY, IN_HEAP, MISSING, OBJECT, Column
-from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable, kept_elements
+from psdb_query.columnar.expressions.core import (
+    ColumnScope,
+    evaluate,
+    is_vectorizable,
+    kept_elements,
+)
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.nested import with_fields
 from psdb_query.columnar.segments import owners_of
@@ -33,9 +38,9 @@ class Project(ColumnTransform[ProjectionStage]):
         if self.stage.appended:
             absent = dict.fromkeys(self.stage.appended, Column.filled(MISSING, len(batch)))
             batch = with_fields(batch, absent, None)
-        return self._reshaped(batch, self.stage.projection.tree, Scope(batch, env))
+        return self._reshaped(batch, self.stage.projection.tree, ColumnScope(batch, env))
 
-    def _reshaped(self, objects: Column, fields: tree.Fields, scope: Scope) -> Column:
+    def _reshaped(self, objects: Column, fields: tree.Fields, scope: ColumnScope) -> Column:
         kept, changed = set(), {}
         for name, child in fields.children.items():
             match child:
@@ -52,7 +57,7 @@ class Project(ColumnTransform[ProjectionStage]):
                     changed[name] = self._nested(objects.field(name), child, scope)
         return with_fields(objects, changed, frozenset(kept) if self._is_inclusion else None)
 
-    def _nested(self, values: Column, fields: tree.Fields, scope: Scope) -> Column:
+    def _nested(self, values: Column, fields: tree.Fields, scope: ColumnScope) -> Column:
         """Project the objects in a column, also those within arrays."""
         others = values.tags != OBJECT
         reshaped = self._reshaped(values, fields, scope)
@@ -78,7 +83,7 @@ class ReplaceRoot(ColumnTransform[ReplaceRootStage]):
         return is_vectorizable(self.stage.expression) and not self.stage.checks_expansion
 
     def transform(self, batch: Column, env: Env) -> Column:
-        roots = evaluate(self.stage.expression, Scope(batch, env))
+        roots = evaluate(self.stage.expression, ColumnScope(batch, env))
         require(roots.kinds == {OBJECT})
         return roots
 

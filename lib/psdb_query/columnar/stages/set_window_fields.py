@@ -15,7 +15,7 @@ from psdb_query.accumulators.core import Ranking, compile_named_accumulator
 from psdb_query.accumulators.n_argument import n_of_group
 from psdb_query.columnar.accumulators import ranking_keys
 from psdb_query.columnar.column import ARRAY, OBJECT, STRING, Column
-from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable, nullish
+from psdb_query.columnar.expressions.core import ColumnScope, evaluate, is_vectorizable, nullish
 from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import with_path
 from psdb_query.columnar.ordering import collated, compare
@@ -47,7 +47,7 @@ _PARTITION_ROWS_MAX: Final = 1 << 20
 """The largest partition, which is evaluated in one step."""
 
 
-_Compute: TypeAlias = Callable[[Column, Windows, Scope], Column]
+_Compute: TypeAlias = Callable[[Column, Windows, ColumnScope], Column]
 """A window kernel that may evaluate further operands."""
 _WITH_N: Final[dict[str, Callable[..., Column]]] = {
     "$firstN": partial(edge_n, last=False),
@@ -102,21 +102,25 @@ def _parse_output(path: str, spec: Document, stage: SetWindowFieldsStage) -> _Ou
     return _Output(path.split("."), expression, bounds, compute) if is_supported else None
 
 
-def _simple(kernel: WindowKernel, values: Column, windows: Windows, _scope: Scope) -> Column:
+def _simple(kernel: WindowKernel, values: Column, windows: Windows, _scope: ColumnScope) -> Column:
     return kernel(values, windows)
 
 
-def _without_text(compute: _Compute, values: Column, windows: Windows, scope: Scope) -> Column:
+def _without_text(
+    compute: _Compute, values: Column, windows: Windows, scope: ColumnScope
+) -> Column:
     """Leave collated strings to row code, which knows which of several equal ones wins."""
     require(STRING not in values.kinds)
     return compute(values, windows, scope)
 
 
-def _shift(default: Expr, values: Column, windows: Windows, scope: Scope) -> Column:
+def _shift(default: Expr, values: Column, windows: Windows, scope: ColumnScope) -> Column:
     return shifted(values, windows, evaluate(default, scope))
 
 
-def _rank(ranking: Ranking, has_n: bool, values: Column, windows: Windows, scope: Scope) -> Column:
+def _rank(
+    ranking: Ranking, has_n: bool, values: Column, windows: Windows, scope: ColumnScope
+) -> Column:
     keys = ranking_keys(ranking, scope.documents)
     return ranked(values, keys, windows, ranking.n if has_n else None, last=ranking.last)
 
@@ -171,7 +175,7 @@ class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
 
     def _partition_keys(self, batch: Column, env: Env) -> Column:
         expr = self.stage.partition_by or constant(None)
-        return evaluate(expr, Scope(batch, env)).null_if_missing()
+        return evaluate(expr, ColumnScope(batch, env)).null_if_missing()
 
     def transform(self, batch: Column, env: Env) -> Column:
         is_first = self._changes(self._partition_keys(batch, env))
@@ -180,7 +184,7 @@ class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
         is_new_peer, sorter = is_first, self.stage.sorter
         if sorter is not None and any(f.wants_sort_keys for f in self.stage.output.values()):
             is_new_peer = is_first | self._changes(key_values(sorter.parts[0], batch, env))
-        result, scope = batch, Scope(batch, env)
+        result, scope = batch, ColumnScope(batch, env)
         if self._ranks_by_value and self.stage.sort_path is not None:
             values = evaluate(self.stage.sort_path, scope)
             require(not nullish(values).any())
@@ -193,7 +197,7 @@ class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
             result = _assigned(result, output.parts, values)
         return result
 
-    def _windows(self, bounds: Bounds, first: Ints, end: Ints, scope: Scope) -> list[Ints]:
+    def _windows(self, bounds: Bounds, first: Ints, end: Ints, scope: ColumnScope) -> list[Ints]:
         """Return the starts and the ends of the windows, given those of the partitions."""
         if bounds.by_range:
             assert self.stage.sort_path is not None

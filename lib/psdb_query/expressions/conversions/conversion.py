@@ -100,7 +100,7 @@ _INT_BOUNDS: Final = (INT32_MIN, INT32_MAX)
 _LONG_BOUNDS: Final = (INT64_MIN, INT64_MAX)
 
 
-class Target(Struct, frozen=True):
+class TargetType(Struct, frozen=True):
     """The target of a conversion: a type name and, for binData, a subtype and a format.
 
     The subtype is validated only if the conversion needs it, and the format only if there is an
@@ -114,9 +114,9 @@ class Target(Struct, frozen=True):
     base: int | None = None
 
 
-_TO_STRING: Final = Target("string", form="auto")
+_TO_STRING: Final = TargetType("string", form="auto")
 
-Convert = Callable[[Any, Target], Any]
+Convert = Callable[[Any, TargetType], Any]
 
 
 def _failure(message: str) -> MongoError:
@@ -127,7 +127,7 @@ def _overflow(text: str) -> MongoError:
     return _failure(f"Conversion would overflow target type {_NO_HANDLER}: {text}")
 
 
-def convert(value: Any, target: Target, version: Version = LATEST) -> Any:
+def convert(value: Any, target: TargetType, version: Version = LATEST) -> Any:
     """Convert a value that is not nullish.
 
     Raises ConversionFailure (241), or Location18537 for a date outside the years 0 to 9999.
@@ -174,9 +174,9 @@ def _read_normal_double(text: str) -> float:
     return value
 
 
-def _number_in_base(text: str, target: Target, base: int) -> Any:
+def _number_in_base(text: str, target: TargetType, base: int) -> Any:
     number = _parsed(text, lambda digits: read_integer(digits, *_LONG_BOUNDS, base))
-    return convert(Int64(number), Target(target.type))
+    return convert(Int64(number), TargetType(target.type))
 
 
 def _text_in_base(value: Any, base: int) -> str:
@@ -210,7 +210,7 @@ def _narrowed(value: int, bounds: tuple[int, int]) -> int:
     return int(value)
 
 
-def _double_of_decimal(value: Any, _target: Target) -> float:
+def _double_of_decimal(value: Any, _target: TargetType) -> float:
     exact = value.to_decimal()
     result = float(exact)
     underflows = abs(result) < sys.float_info.min and exact != 0
@@ -219,28 +219,28 @@ def _double_of_decimal(value: Any, _target: Target) -> float:
     return result
 
 
-def _decimal_of_double(value: Any, _target: Target) -> Decimal128:
+def _decimal_of_double(value: Any, _target: TargetType) -> Decimal128:
     return numeric.decimal128(numeric.from_double(value))
 
 
-def _decimal_of_integer(value: Any, _target: Target) -> Decimal128:
+def _decimal_of_integer(value: Any, _target: TargetType) -> Decimal128:
     return Decimal128(str(int(value)))
 
 
 # Dates, ObjectIds, strings and binData
 
 
-def _date_of_number(value: Any, _target: Target) -> DatetimeMS:
+def _date_of_number(value: Any, _target: TargetType) -> DatetimeMS:
     if type(value) is Int64 or type(value) is int:
         return DatetimeMS(int(value))
     return DatetimeMS(_truncated(value, _LONG_BOUNDS))
 
 
-def _date_of_text(value: Any, _target: Target) -> DatetimeMS:
+def _date_of_text(value: Any, _target: TargetType) -> DatetimeMS:
     return DatetimeMS(scan_date(value, UTC))
 
 
-def _object_id_of_text(value: Any, _target: Target) -> ObjectId:
+def _object_id_of_text(value: Any, _target: TargetType) -> ObjectId:
     size = len(value.encode("utf-8", "surrogatepass"))
     prefix = f"Failed to parse objectId '{value}' {_NO_HANDLER}: "
     if size != 24:
@@ -253,7 +253,7 @@ def _object_id_of_text(value: Any, _target: Target) -> ObjectId:
     return ObjectId(value)
 
 
-def _binary_of_text(value: Any, target: Target) -> Any:
+def _binary_of_text(value: Any, target: TargetType) -> Any:
     form = _required_format("string", "binData", target)
     subtype = _subtype_operand(target.subtype)
     try:
@@ -262,7 +262,7 @@ def _binary_of_text(value: Any, target: Target) -> Any:
         raise _failure(f"Failed to parse BinData '{value}' {_NO_HANDLER}: {error}") from None
 
 
-def _text_of_binary(value: Any, target: Target) -> str:
+def _text_of_binary(value: Any, target: TargetType) -> str:
     form = _required_format("binData", "string", target)
     try:
         return write_binary(value, form)
@@ -271,7 +271,7 @@ def _text_of_binary(value: Any, target: Target) -> str:
         raise _failure(f"Failed to convert '{text}' to string {_NO_HANDLER}: {error}") from None
 
 
-def _required_format(source: str, target_type: str, target: Target) -> str:
+def _required_format(source: str, target_type: str, target: TargetType) -> str:
     if target.form is None:
         raise MongoError(
             4341115, f"Format must be speficied when converting from '{source}' to '{target_type}'"
@@ -280,7 +280,7 @@ def _required_format(source: str, target_type: str, target: Target) -> str:
     return form
 
 
-def _binary_of_binary(value: Any, target: Target) -> Any:
+def _binary_of_binary(value: Any, target: TargetType) -> Any:
     subtype = _subtype_operand(target.subtype)
     if subtype != subtype_of(value):
         raise _failure("Conversions between different BinData subtypes are not supported")
@@ -292,7 +292,7 @@ _LAYOUTS: Final = {"double": "fd", "int": "bhi", "long": "bhiq"}
 """The `struct` formats from which each numeric type can be read. The last is used for writing."""
 
 
-def _binary_of_number(value: Any, target: Target) -> Any:
+def _binary_of_number(value: Any, target: TargetType) -> Any:
     subtype = _subtype_operand(target.subtype)
     if subtype == UUID_SUBTYPE:  # drivers cannot read a UUID that is not 16 bytes long
         raise _failure(f"Unsupported conversion from {type_name(value)} to binData {_NO_HANDLER}")
@@ -300,7 +300,7 @@ def _binary_of_number(value: Any, target: Target) -> Any:
     return make_binary(struct.pack(layout, value), subtype)
 
 
-def _number_of_binary(value: Any, target: Target) -> Any:
+def _number_of_binary(value: Any, target: TargetType) -> Any:
     data = raw_bytes(value)
     for letter in _LAYOUTS[target.type]:
         layout = struct.Struct(_BYTE_ORDERS[target.byte_order] + letter)
@@ -316,27 +316,27 @@ def _binary_repr(binary: Any) -> str:
     return f'BinData({subtype_of(binary)}, "{raw_bytes(binary).hex().upper()}")'
 
 
-def _container_of_text(value: Any, target: Target) -> Any:
+def _container_of_text(value: Any, target: TargetType) -> Any:
     parsed = read_json(value)
     if type_name(parsed) != target.type:
         raise _failure(f"Input doesn't match expected type '{target.type}'")
     return parsed
 
 
-def _text_of_container(value: Any, _target: Target) -> str:
+def _text_of_container(value: Any, _target: TargetType) -> str:
     return write_json(value, lambda scalar: convert(scalar, _TO_STRING))
 
 
-def _text_of_code(value: Any, _target: Target) -> str:
+def _text_of_code(value: Any, _target: TargetType) -> str:
     return str(value) if value.scope is None else value_text(value)
 
 
-def _text_of_regex(value: Any, _target: Target) -> str:
+def _text_of_regex(value: Any, _target: TargetType) -> str:
     pattern, options = regex_options(value)
     return f"/{pattern}/{options}"
 
 
-def _identity(value: Any, _target: Target) -> Any:
+def _identity(value: Any, _target: TargetType) -> Any:
     return value
 
 
@@ -473,7 +473,7 @@ def _compile_convert(spec: Any, ctx: CompileContext) -> Expr:
     return derive(evaluate, operands.values())
 
 
-def _target_reader(to: Expr, form: Expr) -> Callable[[Any, Env], Target | None]:
+def _target_reader(to: Expr, form: Expr) -> Callable[[Any, Env], TargetType | None]:
     """Return a function that evaluates the target, without validating its format.
 
     Constant operands are parsed once. If they are invalid, the error is raised for each document,
@@ -481,7 +481,7 @@ def _target_reader(to: Expr, form: Expr) -> Callable[[Any, Env], Target | None]:
     """
     to_value, form_value = to.evaluate, form.evaluate
 
-    def read(doc: Any, env: Env) -> Target | None:
+    def read(doc: Any, env: Env) -> TargetType | None:
         return _target_operand(to_value(doc, env), form_value(doc, env))
 
     if not (to.is_constant and form.is_constant):
@@ -529,14 +529,14 @@ def _byte_order(value: Any) -> str | None:
     return value
 
 
-def _target_operand(to: Any, form: Any) -> Target | None:
+def _target_operand(to: Any, form: Any) -> TargetType | None:
     """Return the target, or None if `to` is nullish. Unknown fields of `to` are ignored."""
     if is_nullish(to):
         return None
     form = None if is_nullish(form) else form
     if type(to) is dict:
-        return Target(_type_operand(to.get("type", MISSING)), to.get("subtype", 0), form)
-    return Target(_type_operand(to), 0, form)
+        return TargetType(_type_operand(to.get("type", MISSING)), to.get("subtype", 0), form)
+    return TargetType(_type_operand(to), 0, form)
 
 
 def _type_operand(to: Any) -> str:
@@ -581,7 +581,7 @@ def _subtype_operand(value: Any) -> int:
     return number
 
 
-def _short_form(name: str, target: Target) -> Operator:
+def _short_form(name: str, target: TargetType) -> Operator:
     @cache
     def operator(version: Version) -> Operator:
         return unary(
@@ -611,18 +611,18 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$convert": Operator(_compile_convert),
     "$isNumber": unary("$isNumber", numeric.is_number),
     "$subtype": replace(unary("$subtype", _subtype), api_v1=False, since=Version.V8_3),
-    "$toArray": replace(_short_form("$toArray", Target("array")), since=Version.V8_3),
-    "$toBool": _short_form("$toBool", Target("bool")),
-    "$toDate": _short_form("$toDate", Target("date")),
-    "$toDecimal": _short_form("$toDecimal", Target("decimal")),
-    "$toDouble": _short_form("$toDouble", Target("double")),
-    "$toInt": _short_form("$toInt", Target("int")),
-    "$toLong": _short_form("$toLong", Target("long")),
-    "$toObject": replace(_short_form("$toObject", Target("object")), since=Version.V8_3),
-    "$toObjectId": _short_form("$toObjectId", Target("objectId")),
+    "$toArray": replace(_short_form("$toArray", TargetType("array")), since=Version.V8_3),
+    "$toBool": _short_form("$toBool", TargetType("bool")),
+    "$toDate": _short_form("$toDate", TargetType("date")),
+    "$toDecimal": _short_form("$toDecimal", TargetType("decimal")),
+    "$toDouble": _short_form("$toDouble", TargetType("double")),
+    "$toInt": _short_form("$toInt", TargetType("int")),
+    "$toLong": _short_form("$toLong", TargetType("long")),
+    "$toObject": replace(_short_form("$toObject", TargetType("object")), since=Version.V8_3),
+    "$toObjectId": _short_form("$toObjectId", TargetType("objectId")),
     "$toString": _short_form("$toString", _TO_STRING),
     "$toUUID": replace(
-        _short_form("$toUUID", Target("binData", UUID_SUBTYPE, "uuid")), since=Version.V8_0
+        _short_form("$toUUID", TargetType("binData", UUID_SUBTYPE, "uuid")), since=Version.V8_0
     ),
     "$type": unary("$type", type_name),
 }

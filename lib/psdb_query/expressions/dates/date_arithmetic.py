@@ -66,16 +66,15 @@ def add(ms: int, unit: str, amount: int, zone: Zone) -> int:
         return ms + amount * _FIXED_MS[unit]
     if amount == 0:
         return ms
-    offset = zone.offset_ms(ms)
-    local = ms + offset
+    local = zone.local(ms)
     if unit in _DAYS:
-        return zone.instant(local + amount * _DAYS[unit] * MS_DAY, offset)
+        return zone.instant(local + amount * _DAYS[unit] * MS_DAY, ms)
     days, time = divmod(local, MS_DAY)
     year, month, day = calendar.civil_from_days(days)
     year, month_index = divmod(year * 12 + month - 1 + amount * _MONTHS[unit], 12)
     day = min(day, calendar.days_in_month(year, month_index + 1))
     days = calendar.days_from_civil(year, month_index + 1, day)
-    return zone.instant(days * MS_DAY + time, offset)
+    return zone.instant(days * MS_DAY + time, ms)
 
 
 def difference(start: int, end: int, unit: str, zone: Zone, start_of_week: int) -> int:

@@ -35,7 +35,7 @@ from psdb_query.search.fulltext.results.sorting import (
     parse_sort,
     parse_token,
 )
-from psdb_query.search.model import Hit, Scope, search_error
+from psdb_query.search.model import Hit, SearchScope, search_error
 from psdb_query.search.options import Options
 
 _NOT_A_BOOLEAN: Final = 13111
@@ -65,7 +65,7 @@ class FullTextQuery(Struct, frozen=True, kw_only=True):
     return_stored_source: bool
     return_scope: str | None
 
-    def search(self, contents: FullTextContents, scope: Scope) -> FullTextResults:
+    def search(self, contents: FullTextContents, scope: SearchScope) -> FullTextResults:
         snapshot = contents.snapshot()
         level = contents.root
         if self.return_scope is not None:
@@ -86,7 +86,7 @@ class FullTextQuery(Struct, frozen=True, kw_only=True):
                 highlighter = prepare_highlighter(searcher, self.highlight)
         return FullTextResults(self, searcher, scope, matches, ordering, highlighter)
 
-    def matches(self, searcher: Searcher, scope: Scope) -> Matches:
+    def matches(self, searcher: Searcher, scope: SearchScope) -> Matches:
         matches = self.operator(searcher)
         if not len(scope.excluded):
             return matches
@@ -110,7 +110,7 @@ class FullTextResults(Struct, frozen=True):
 
     query: FullTextQuery
     searcher: Searcher
-    scope: Scope
+    scope: SearchScope
     matches: Matches
     ordering: Ordering | None
     highlighter: Highlighter | None

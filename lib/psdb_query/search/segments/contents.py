@@ -16,7 +16,7 @@ from psdb_query.search.projection import Projection
 from psdb_query.search.segments.builders import SegmentBuilder
 from psdb_query.search.segments.merging import merge_segments
 from psdb_query.search.segments.segment import Segment, SegmentView
-from psdb_query.search.segments.snapshot import Snapshot
+from psdb_query.search.segments.snapshot import SegmentSnapshot
 from psdb_query.search.slices import BATCH
 
 SEGMENT_BYTES: Final = 16 * 1024 * 1024
@@ -68,7 +68,7 @@ class SegmentedContents:
     def __init__(self, projection: Projection) -> None:
         self._projection = projection
         self._views: dict[Segment, SegmentView] = {}
-        self._snapshot: Snapshot | None = None
+        self._snapshot: SegmentSnapshot | None = None
         self.changes = self._unmeasured_bytes = 0
         # The changes that are not yet published:
         self._builder = SegmentBuilder()
@@ -91,10 +91,10 @@ class SegmentedContents:
         """The size of the segments, in memory or not."""
         return sum(segment.size_bytes for segment in self._views)
 
-    def snapshot(self) -> Snapshot:
+    def snapshot(self) -> SegmentSnapshot:
         """Return the published documents."""
         if self._snapshot is None:
-            self._snapshot = Snapshot(list(self._views.values()))
+            self._snapshot = SegmentSnapshot(list(self._views.values()))
         return self._snapshot
 
     def install(self, views: Iterable[SegmentView]) -> None:

@@ -42,7 +42,7 @@ class Placed(Struct, frozen=True):
         return self.numbered(docs[kept]), self.column.values.read()[kept]
 
 
-class Snapshot:
+class SegmentSnapshot:
     """The documents that were live at one moment. Searches share it until the next change.
 
     The document numbers that its methods take must be in ascending order.

@@ -10,7 +10,7 @@ from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
 from psdb_query.search.arrays import Array, is_among
-from psdb_query.search.model import Hit, Scope, search_error
+from psdb_query.search.model import Hit, SearchScope, search_error
 from psdb_query.search.options import INT32_MAX, Options
 from psdb_query.search.segments.segment import ROOT
 from psdb_query.search.segments.snapshot import Placed
@@ -66,7 +66,7 @@ class VectorQuery:
     def combine(self, summaries: list[Document]) -> Document:  # noqa: ARG002
         raise AssertionError("$vectorSearch has no $$SEARCH_META")
 
-    def search(self, contents: VectorContents, scope: Scope) -> VectorResults:
+    def search(self, contents: VectorContents, scope: SearchScope) -> VectorResults:
         field = self._check(contents)
         snapshot, level = contents.snapshot(), contents.level_of(self._path)
         columns = snapshot.columns(level, self._path, self._vector.dtype.char)

@@ -9,7 +9,7 @@ from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array, joined
 from psdb_query.search.segments.columns import VectorColumn
-from psdb_query.search.segments.snapshot import Placed, Snapshot
+from psdb_query.search.segments.snapshot import Placed, SegmentSnapshot
 from psdb_query.search.slices import pace_elements
 from psdb_query.search.vector.similarity import Similarity
 
@@ -27,7 +27,11 @@ class Scan:
     """One search of the columns that hold the vectors of a path."""
 
     def __init__(
-        self, snapshot: Snapshot, columns: list[Placed], similarity: Similarity, eligible: Eligible
+        self,
+        snapshot: SegmentSnapshot,
+        columns: list[Placed],
+        similarity: Similarity,
+        eligible: Eligible,
     ) -> None:
         self._snapshot = snapshot
         self._columns = columns

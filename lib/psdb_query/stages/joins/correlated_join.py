@@ -1,4 +1,4 @@
-"""The join for a sub-pipeline that uses variables, and no `localField`; see `lookup_plans`.
+"""The join for a sub-pipeline that uses variables, and no `localField`; see `join_algorithms`.
 
 If the first correlated stage is a `$match` whose `$expr` equates a foreign path with a local value,
 the cached documents are hashed on that path. If the optimizer has moved such a `$match` to the
@@ -23,7 +23,7 @@ from psdb_query.context import Env
 from psdb_query.filters.conditions import Comparison, Condition, Junction, required_conditions
 from psdb_query.stages.joins.cached_input import CachedInput, EqualityKey, equalities
 from psdb_query.stages.joins.full_read import COLUMN_SPEEDUP, QUERY_WORK
-from psdb_query.stages.joins.lookup_plans import Join, JoinStage, TimeSeriesJoin, compile_slice
+from psdb_query.stages.joins.join_algorithms import Join, JoinStage, TimeSeriesJoin, compile_slice
 from psdb_query.stages.joins.subqueries import KEEPING_ORDER, has_many_matches
 from psdb_query.stages.joins.views import ExpandedView
 from psdb_query.stages.model import Run, collect

@@ -6,7 +6,7 @@ from psdb_query.accumulators.keys import key_of
 from psdb_query.context import Env
 from psdb_query.stages.joins.cached_input import run_over
 from psdb_query.stages.joins.hash_join import HashTable, local_values
-from psdb_query.stages.joins.lookup_plans import Join, JoinStage, compile_slice, varies
+from psdb_query.stages.joins.join_algorithms import Join, JoinStage, compile_slice, varies
 from psdb_query.stages.model import Run, collect
 from psdb_query.stages.ports import Batch
 

@@ -39,9 +39,10 @@ from psdb_query.context import CompileContext
 from psdb_query.filters.conditions import can_fail
 from psdb_query.projections.tree import Compute
 from psdb_query.stages.grouping.group import GroupStage
+from psdb_query.stages.joins.foreign_source import ForeignSource
 from psdb_query.stages.joins.match_order import MatchOrder
 from psdb_query.stages.model import SELECTING_STAGES, Run, Stage, collect
-from psdb_query.stages.ports import Batch, ForeignSource
+from psdb_query.stages.ports import Batch
 from psdb_query.stages.streaming.match import MatchStage
 from psdb_query.stages.streaming.projection import ProjectionStage
 

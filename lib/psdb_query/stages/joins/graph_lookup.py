@@ -22,13 +22,14 @@ from psdb_query.numeric import as_integer, clamp_to_long, fits_long, is_number
 from psdb_query.sizes import size_of, sizes_of
 from psdb_query.stages.batch_sizes import BATCH_BYTES
 from psdb_query.stages.foreign import parse_from
+from psdb_query.stages.joins.foreign_source import ForeignSource
 from psdb_query.stages.joins.full_read import FullRead
 from psdb_query.stages.joins.hash_join import HashTable
-from psdb_query.stages.joins.lookup_plans import LOOKUP_VALUES
+from psdb_query.stages.joins.join_algorithms import LOOKUP_VALUES
 from psdb_query.stages.joins.views import ExpandedView, open_foreign
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import ModifiedPaths, Run, Stage, StageContext, modified_by_setting
-from psdb_query.stages.ports import Batch, ForeignSource
+from psdb_query.stages.ports import Batch
 from psdb_query.stages.streaming.match import match_stage
 from psdb_query.stages.streaming.unwind import set_at
 

@@ -1,6 +1,6 @@
 """The `$lookup` stage: a left outer join on equal fields, a sub-pipeline, or both.
 
-The join algorithms are in `lookup_plans`.
+The join algorithms are in `join_algorithms`.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from psdb_query.older_versions import source_collection
 from psdb_query.sizes import size_of, sizes_of
 from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_query.stages.foreign import lookup_source, parse_error
+from psdb_query.stages.joins.join_algorithms import Join
 from psdb_query.stages.joins.lookahead import Lookahead
-from psdb_query.stages.joins.lookup_plans import Join
 from psdb_query.stages.joins.planner import plan_join
 from psdb_query.stages.meta import MetaBatch, cut, envs
 from psdb_query.stages.model import (

@@ -33,9 +33,10 @@ from psdb_query.filters import tree
 from psdb_query.filters.filter import conjuncts
 from psdb_query.sorting import compile_sort
 from psdb_query.stages.grouping.group import ignores_order
+from psdb_query.stages.joins.foreign_source import ForeignSource
 from psdb_query.stages.model import InputPaths, Run, Stage
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import Batch, ForeignSource
+from psdb_query.stages.ports import Batch
 from psdb_query.stages.scan_order import ScanOrder
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.streaming.match import FilterStage

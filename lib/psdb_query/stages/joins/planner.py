@@ -1,10 +1,10 @@
-"""Chooses the algorithm of `lookup_plans` for one execution of a `$lookup`."""
+"""Chooses the algorithm of `join_algorithms` for one execution of a `$lookup`."""
 
 from __future__ import annotations
 
 from psdb_query.stages.joins.correlated_join import CorrelatedJoin
 from psdb_query.stages.joins.documents_join import DocumentsJoin
-from psdb_query.stages.joins.lookup_plans import (
+from psdb_query.stages.joins.join_algorithms import (
     EqualityJoin,
     EqualityPipelineJoin,
     Join,

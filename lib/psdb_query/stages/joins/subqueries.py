@@ -20,8 +20,8 @@ from psdb_query.collation import spec as collations
 from psdb_query.context import COLLATABLE_TYPES, Collation
 from psdb_query.dependencies import INDEPENDENT
 from psdb_query.filters.operands import is_regex
+from psdb_query.stages.joins.foreign_source import ForeignSource
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import ForeignSource
 from psdb_query.stages.streaming.match import make_match
 from psdb_query.stages.table import STAGES
 

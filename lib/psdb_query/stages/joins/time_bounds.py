@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from psdb_query.stages.joins.foreign_source import ForeignSource, TimeSeries
 from psdb_query.stages.joins.views import stored_of, stored_path_of
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import ForeignSource, TimeSeries
 from psdb_query.stages.sort import SortStage
 
 

@@ -17,10 +17,11 @@ from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_query.context import Collation, CompileContext
 from psdb_query.filters import tree
 from psdb_query.filters.filter import conjuncts
+from psdb_query.stages.joins.foreign_source import ForeignSource
 from psdb_query.stages.joins.subqueries import restricted
 from psdb_query.stages.model import Run, StageContext, collect
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import Batch, ForeignSource
+from psdb_query.stages.ports import Batch
 from psdb_query.stages.scan_order import ScanOrder
 
 _PROBE: Final = ObjectId(bytes(12))
@@ -29,12 +30,13 @@ _PROBE: Final = ObjectId(bytes(12))
 
 async def open_foreign(run: Run, context: StageContext, db: str, name: str) -> ForeignSource:
     """Open a collection or view for one execution of a join."""
-    source = run.ports.foreign(db, name)
+    source: ForeignSource = run.ports.foreign(db, name)
     view = await source.view()
     if view is None or view.dependencies.is_volatile or view.needs_index:
         return source
     if not context.expressions.uses("expandViews"):
         return source
+    assert view.context.collection is not None, "a view is defined on a collection"
     return ExpandedView(source, view, run.ports.foreign(db, view.context.collection), context)
 
 

@@ -29,6 +29,7 @@ from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Handler, Reply, Request, bind
 from psdb_server.peers.messages import without_times
 from psdb_server.peers.shards import Shard
+from psdb_wire import previous_release
 
 _ATTEMPTS: Final = 5
 _RELEASE_SECONDS: Final = 2.0
@@ -54,13 +55,14 @@ async def begin(request: Request[Router]) -> Reply:
         try:
             await _each(_pin(request, name, server, pinned) for name, server in servers.items())
             time = request.node.clock.now
-            await _each(_cut(name, servers[name], pinned[name], time) for name in servers)
+            await _each(_cut(servers[name], pinned[name], time) for name in servers)
             # A shard that was added before the cut would be missing.
             rows = await request.node.routing.shard_rows()
             if {CONFIG_SHARD, *(row["_id"] for row in rows if "engine" not in row)} == set(servers):
-                skipped = {row["_id"]: row["engine"]["name"] for row in rows if "engine" in row}
                 members = {name: pinned.pop(name) for name in servers}
-                return {"members": members, "skipped": skipped, "time": time}
+                secured = request.node.enforces_auth
+                reply = {"members": members, "secured": secured, "time": time}
+                return reply | previous_release.backup_fields(rows)
         finally:
             await _release(servers, pinned)
     raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, "the list of shards keeps changing")
@@ -80,16 +82,8 @@ async def _pin(
     pinned[name] = without_times(reply)
 
 
-async def _cut(name: str, server: Shard, pinned: Document, time: object) -> None:
-    try:
-        reply = await server.command("admin", {"_psdbBackupCut": pinned["backup"], "time": time})
-    except MongoError as error:
-        if error.code != Code.COMMAND_NOT_FOUND:
-            raise
-        raise MongoError(
-            Code.INCOMPATIBLE_SERVER_VERSION,
-            f"{name} runs an older version than this router: upgrade it, or use an older router",
-        ) from error
+async def _cut(server: Shard, pinned: Document, time: object) -> None:
+    reply = await server.command("admin", {"_psdbBackupCut": pinned["backup"], "time": time})
     pinned |= without_times(reply)
 
 

@@ -9,7 +9,6 @@ from bson.int64 import Int64
 from psdb_base.collection_definitions import changed_fields
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_router.server import Router
 from psdb_server.dispatch.command import RawReply, Reply, Request, bind
@@ -88,26 +87,8 @@ async def _parts(channel: Shard, namespaces: list[str]) -> list[Document]:
     parts: list[Document] = []
     while rest := namespaces[len(parts) :]:
         command: Document = {"_shardsvrDescribeParts": 1, "namespaces": rest}
-        if (reply := await _if_known(channel, command)) is None:
-            return parts + [await _part_of_older_shard(channel, ns) for ns in rest]
-        parts += reply["parts"]
+        parts += (await channel.command("admin", command))["parts"]
     return parts
-
-
-async def _part_of_older_shard(channel: Shard, ns: str) -> Document:
-    part = await channel.command("admin", {"_shardsvrDescribePart": 1, "ns": ns})
-    counted = await _if_known(channel, {"_shardsvrCountStranded": 1, "ns": ns})
-    return part | {"stranded": 0 if counted is None else counted["count"]}
-
-
-async def _if_known(channel: Shard, command: Document) -> Document | None:
-    """Return the reply to a command, or None if the shard's release lacks it."""
-    try:
-        return await channel.command("admin", command)
-    except MongoError as error:
-        if error.code != Code.COMMAND_NOT_FOUND:
-            raise
-        return None
 
 
 def _definition_differences(

@@ -14,7 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_router.catalog import reachability
 from psdb_router.server import Router
@@ -83,10 +83,7 @@ async def _of_set(
     channel.follow()  # starts the monitors of a set that has had no request
     if not channel.pools():  # it runs in this process
         reply = await channel.command("admin", {"psdbHealth": 1, "check": check})
-        return reply["writable"], [
-            replace(one, member=router.host, run_on=one.command and router.host)
-            for one in findings.parse(reply)
-        ]
+        return reply["writable"], [one.served_by(router.host) for one in findings.parse(reply)]
     answers = await _survey(router, channel, check=check)
     run = partial(_run, router, channel, seconds=HELLO_SECONDS)
     await index_differences.add_lists(answers, run, MongoError)
@@ -111,7 +108,7 @@ def _differing_settings(router: Router, settings: dict[Shard, Document]) -> list
     routing, found = router.routing, []
     wanted = settings.get(routing.config.channel, {})
     for channel, own in settings.items():
-        # A server of another release may report other settings, or none.
+        # During an upgrade, the servers may know different settings.
         names = [name for name, value in own.items() if wanted.get(name, value) != value]
         if names and (shard := routing.name_of(channel)):
             cause = f"its settings differ from the cluster's: {', '.join(names)}"
@@ -164,8 +161,6 @@ async def _survey(router: Router, channel: Shard, *, check: bool = False) -> lis
             seconds = HELLO_SECONDS + check * CHECK_SECONDS
             return Answer.of(address, hello, await run({"psdbHealth": 1, "check": check}, seconds))
         except MongoError as error:
-            if error.code == Code.COMMAND_NOT_FOUND:  # an earlier release
-                return Answer.of(address, hello, {})
             failure = findings.of_connection(router.world.network, address, error)
             return Answer(address, hello, failure)
 

@@ -9,9 +9,9 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
 from psdb_base.sharding.shard_map import shard_map_reply
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.write_block import check_writable, check_write_block
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
+from psdb_router.write_block import check_writable, check_write_block
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace, without_buckets
 from psdb_server.arguments.numbers import shortest
 from psdb_server.dispatch.command import Reply, Request, bind
@@ -191,6 +191,7 @@ COMMANDS = (
     bind("moveCollection", _unless_blocked),
     bind("movePrimary", on_config),
     bind("moveRange", on_config),
+    bind("psdbBalancerStatus", on_config),
     bind("psdbRecoverStranded", _recover_stranded),
     bind("refineCollectionShardKey", _unless_blocked),
     bind("removeShard", on_config),

@@ -16,7 +16,7 @@ from psdb_query.stages.namespaces import foreign_names
 from psdb_query.stages.table import row_of
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import RoutingTable, Target, on_primary_shard
+from psdb_router.catalog.routing_table import RoutingTable, ShardTarget, on_primary_shard
 from psdb_router.commands import routed
 from psdb_router.commands.admin.cluster import aggregate_on_shards, reports_on_cluster
 from psdb_router.commands.admin.sharding import config_address
@@ -50,7 +50,7 @@ async def aggregate(request: Request[Router]) -> Any:
 
     name = body["aggregate"]
     placement = await router.routing.find(db, name if type(name) is str else "")
-    if not isinstance(placement, Target):
+    if not isinstance(placement, ShardTarget):
         return NotImplemented
     # An empty first batch defers the output, which a member would write at once.
     is_deferred = body.get("cursor") == {"batchSize": 0} and row_of(pipeline[-1]).writes
@@ -73,7 +73,7 @@ async def _provide_database(router: Router, db: str, *, merges: bool) -> None:
 
 
 @pausable
-async def needs_router(routing: RoutingTable, db: str, pipeline: Any, source: Target) -> bool:
+async def needs_router(routing: RoutingTable, db: str, pipeline: Any, source: ShardTarget) -> bool:
     """Return whether a pipeline on an unsharded collection uses data outside its shard."""
     if not source.is_foreign and uses_synonyms(pipeline):
         return True

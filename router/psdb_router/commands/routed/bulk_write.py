@@ -13,7 +13,7 @@ from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import pace, paced, pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import Target
+from psdb_router.catalog.routing_table import ShardTarget
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.writes.sharded_writes import WriteBatch
@@ -41,7 +41,7 @@ async def bulk_write(request: Request[Router]) -> Any:
     if request.db != "admin" or type(rows) is not list:
         return await _forward_whole(request, [])
     namespaces: list[tuple[str, str]] = []
-    placements: list[ChunkMap | Target] = []
+    placements: list[ChunkMap | ShardTarget] = []
     for row in rows:
         ns = row.get("ns") if type(row) is dict else None
         if type(ns) is str:
@@ -53,7 +53,7 @@ async def bulk_write(request: Request[Router]) -> Any:
             namespaces.append(namespace)
             placements.append(await router.routing.find(*namespace, create=True))
     targets = [
-        target for target in placements if isinstance(target, Target) and not target.is_foreign
+        target for target in placements if isinstance(target, ShardTarget) and not target.is_foreign
     ]
     if len(targets) == len(placements) and len({target.shard for target in targets}) <= 1:
         sources = {
@@ -114,7 +114,7 @@ def _has_stale_rows(reply: bytes) -> bool:
 
 async def _forward_whole(
     request: Request[Router],
-    targets: list[Target],
+    targets: list[ShardTarget],
     sources: dict[str, RoutingMetadata] | None = None,
 ) -> bytes | None:
     router = request.node

@@ -18,10 +18,9 @@ from psdb_base.sharding.shard_versions import CONFIG_SHARD, RoutingMetadata
 from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
-from psdb_router.catalog.routing_table import CONFIG_DATABASES, Target, on_primary_shard
+from psdb_router.catalog.routing_table import CONFIG_DATABASES, ShardTarget, on_primary_shard
 from psdb_router.catalog.stale_retry import stale_placement
 from psdb_router.catalog.targeting import shards_for
-from psdb_router.catalog.write_block import check_write_block
 from psdb_router.commands import routed
 from psdb_router.commands.admin.cluster import aggregate_on_shards, reports_on_cluster
 from psdb_router.commands.admin.sharding import config_address
@@ -29,6 +28,7 @@ from psdb_router.commands.routed.aggregate import needs_router
 from psdb_router.passthrough import Passthrough, own_arguments
 from psdb_router.reads.explain import for_shards, merged, server_info, single_shard_explain
 from psdb_router.server import Router
+from psdb_router.write_block import check_write_block
 from psdb_server.arguments.namespaces import split_namespace, without_buckets
 from psdb_server.arguments.numbers import shortest
 from psdb_server.auth.targets import placed_as
@@ -42,7 +42,7 @@ async def run_on_shards(
     chunk_map: ChunkMap,
     command: Document | None = None,
     shards: list[str] | None = None,
-    primary: Target | None = None,
+    primary: ShardTarget | None = None,
 ) -> dict[str, Document]:
     """Run a command on the shards of a collection; return the replies by shard.
 
@@ -147,12 +147,7 @@ async def drop(request: Request[Router]) -> Any:
     ns = f"{db}.{name}"
     await check_write_block(request)
     command: Document = {"_configsvrDropCollection": 1, "ns": ns}
-    try:
-        reply = await router.run_ddl(command if uuid is None else {**command, "uuid": uuid})
-    except MongoError as error:
-        if error.code != 40415:  # a config server of release 0.7.0 or earlier takes no `uuid`
-            raise
-        reply = await router.run_ddl(command)
+    reply = await router.run_ddl(command if uuid is None else {**command, "uuid": uuid})
     if not reply["dropped"]:
         return NotImplemented
     router.routing.forget_dropped(ns)
@@ -367,7 +362,7 @@ async def db_stats(request: Request[Router]) -> Any:
     return result
 
 
-async def _forward_by_namespace(request: Request[Router], placement: Target) -> Any:
+async def _forward_by_namespace(request: Request[Router], placement: ShardTarget) -> Any:
     """Forward a command whose first field is a whole namespace, with that one's versions."""
     routed = None
     if placement.routed is not None and not placement.is_foreign:

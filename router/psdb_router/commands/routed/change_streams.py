@@ -34,6 +34,7 @@ from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
 _AWAIT_MS_DEFAULT: Final = 1000
 _STARTS: Final = ("resumeAfter", "startAfter", "startAtOperationTime")
+_PRIMARY_PREFERRED: Final = {"mode": "primaryPreferred"}
 
 
 async def open_stream(request: Request[Router]) -> Any:
@@ -74,11 +75,8 @@ async def open_stream(request: Request[Router]) -> Any:
     pipeline = EventPipeline(body["pipeline"], context, request.db, name)
     ports = router.pipeline_ports(Passthrough.of(request))
     ns = f"{request.db}.{name or '$cmd.aggregate'}"
-    if pipeline.wanted.after is None and pipeline.wanted.start is None:
-        # "Now" must follow writes made through other routers, so fetch each shard's time.
-        for _, channel in shards:
-            await ports.passthrough.run(channel, "admin", {"ping": 1, **_preference(body)})
-    start = _start(router, pipeline)
+    members = [channel for shard, channel in shards if shard not in later]
+    start = await _start(router, ports.passthrough, pipeline, members)
     source = MergedEvents(ports, pipeline, env, start["token"], topology)
     if (after := pipeline.wanted.after) is not None and after.is_event and not is_from_removed:
         if not after.is_invalidate:
@@ -110,7 +108,7 @@ def _joined_since(routing: RoutingTable, start: str | None) -> dict[str, Documen
     """
     first = routing.first_joined
     return {
-        shard: {"startAtOperationTime": int_to_timestamp(at)}
+        shard: _starting_at(at)
         for shard, at in routing.joined.items()
         if start is not None and at > first and start < resume_tokens.high_water_mark(at)
     }
@@ -137,16 +135,22 @@ async def _has_invalidation(
 
     This needs cursors of its own, because resending that event ends them.
     """
-    origin, db = resume_tokens.origin_token(token), passthrough.body["$db"]
+    origin = resume_tokens.origin_token(token)
     command = _shard_command(passthrough, _resending(origin), pipeline)
-    command["$readPreference"] = {"mode": "primaryPreferred"}  # a secondary may lag behind it
     for _, channel in shards:
-        reply = await passthrough.send(channel, db, command)
-        stream = ShardStream(passthrough, channel, db, _collection_of(command), reply, lambda: None)
-        await stream.close()
+        stream = await _probe(passthrough, channel, command)
         if stream.events and stream.events[0][0] == origin:
             return True
     return False
+
+
+async def _probe(passthrough: Passthrough, channel: Shard, command: Document) -> ShardStream:
+    """Return a closed stream with the first batch of a shard's primary. A secondary may lag."""
+    db, command = passthrough.body["$db"], {**command, "$readPreference": _PRIMARY_PREFERRED}
+    reply = await passthrough.send(channel, db, command)
+    stream = ShardStream(passthrough, channel, db, _collection_of(command), reply, lambda: None)
+    await stream.close()
+    return stream
 
 
 def _collection_of(command: Document) -> str:
@@ -198,7 +202,9 @@ def _requested_start(body: Document) -> str | None:
     )
 
 
-def _start(router: Router, pipeline: EventPipeline) -> Document:
+async def _start(
+    router: Router, passthrough: Passthrough, pipeline: EventPipeline, shards: list[Shard]
+) -> Document:
     """Return the starting token, and the `$changeStream` option that passes it to the shards."""
     wanted = pipeline.wanted
     if wanted.after is not None:
@@ -206,11 +212,34 @@ def _start(router: Router, pipeline: EventPipeline) -> Document:
         if wanted.after.fragment is not None:
             data = resume_tokens.fragment_token(data, wanted.after.fragment)
         return {"token": data, "stage": {"startAfter": resume_tokens.document(data)}}
-    time = wanted.start
-    if time is None:
-        time = timestamp_to_int(router.clock.now) + 1
-    moment = Timestamp(time >> 32, time & 0xFFFFFFFF)
-    return {"token": resume_tokens.high_water_mark(time), "stage": {"startAtOperationTime": moment}}
+    if wanted.start is None:
+        # "Now" must follow writes made through other routers, so fetch each shard's time.
+        for channel in shards:
+            await passthrough.run(channel, "admin", {"ping": 1, **_preference(passthrough.body)})
+        time = router.clock.number + 1
+    else:
+        time = await _earliest_start(passthrough, pipeline, wanted.start, shards)
+    return {"token": resume_tokens.high_water_mark(time), "stage": _starting_at(time)}
+
+
+async def _earliest_start(
+    passthrough: Passthrough, pipeline: EventPipeline, time: int, shards: list[Shard]
+) -> int:
+    """Return the earliest time at which a shard starts a stream that is requested for `time`.
+
+    A shard starts earlier to include a transaction that was still invisible there. The others must
+    then do so too, or the stream would have the delete of a shard key change without its insert.
+    """
+    command = _shard_command(passthrough, _starting_at(time), pipeline)
+    command["cursor"] = {"batchSize": 0}
+    for channel in shards:
+        token = (await _probe(passthrough, channel, command)).post_batch_token
+        time = min(time, resume_tokens.parse(resume_tokens.document(token)).time)
+    return time
+
+
+def _starting_at(time: int) -> Document:
+    return {"startAtOperationTime": int_to_timestamp(time)}
 
 
 def _shard_command(passthrough: Passthrough, start: Document, pipeline: EventPipeline) -> Document:

@@ -15,12 +15,12 @@ from psdb_query.describe import text_of
 from psdb_query.filters.operands import is_true
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import describe_parts
-from psdb_router.catalog.routing_table import Target
+from psdb_router.catalog.routing_table import ShardTarget
 from psdb_router.catalog.stale_retry import stale_placement
-from psdb_router.catalog.write_block import check_write_block
 from psdb_router.commands.routed.catalog import combined, on_all, run_on_shards
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
+from psdb_router.write_block import check_write_block
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.error_labels import OUTAGE_CODES
 from psdb_server.peers.messages import without_times
@@ -34,7 +34,7 @@ async def unsharded_before_8_0(request: Request[Router]) -> Any:
     if not Former.ONLY_RAW_RESULTS.applies(router.parameters.version) or type(name) is not str:
         return NotImplemented
     target = await router.routing.find(request.db, name, create=request.name == "createIndexes")
-    if not isinstance(target, Target) or target.moved is not None:
+    if not isinstance(target, ShardTarget) or target.moved is not None:
         return NotImplemented
     return await router.forwarder.forward_and_rewrite(
         request, target, lambda reply: combined(router, {target.shard: reply})

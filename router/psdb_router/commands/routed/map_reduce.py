@@ -6,7 +6,7 @@ from psdb_base.collection_definitions import STORED_FUNCTIONS
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import Target
+from psdb_router.catalog.routing_table import ShardTarget
 from psdb_router.passthrough import Passthrough, own_arguments
 from psdb_router.pipelines.execution import run_pipeline
 from psdb_router.reads.collection_options import with_default_collation
@@ -17,7 +17,7 @@ from psdb_server.dispatch.command import Request
 from psdb_server.execution.map_reduce import Job, Output, parse_output, pipeline_of, write_results
 
 
-async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> Document:
+async def map_reduce(request: Request[Router], placement: ChunkMap | ShardTarget) -> Document:
     router, body, db, name = request.node, request.body, request.db, request.target
     args = own_arguments(request)
     output = parse_output(args["out"], db)
@@ -52,7 +52,7 @@ async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> 
     return await write_results(job, output, ports, env)
 
 
-def _check_target(output: Output, placement: ChunkMap | Target) -> None:
+def _check_target(output: Output, placement: ChunkMap | ShardTarget) -> None:
     """Reject a sharded target, unless results are merged into it and `_id` is its shard key."""
     if not isinstance(placement, ChunkMap):
         output.check_unsharded()

@@ -15,7 +15,7 @@ from psdb_query.stages.output import check_output_read_concern
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.statistics import Report
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import Target
+from psdb_router.catalog.routing_table import ShardTarget
 from psdb_router.passthrough import Passthrough, own_arguments
 from psdb_router.pipelines.execution import (
     RoutedSource,
@@ -37,7 +37,7 @@ from psdb_server.peers.messages import without_times
 from psdb_server.sessions.cursors import batch_size_of
 
 
-async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> Any:
+async def aggregate(request: Request[Router], placement: ChunkMap | ShardTarget) -> Any:
     """Run a pipeline on a sharded collection, or one that uses collections on other shards."""
     router, body = request.node, await with_default_collation(request.body, placement)
     request = request.rewritten(body)
@@ -85,7 +85,7 @@ def _is_whole(shards: list[str], compiled: Pipeline, spec: list[Any]) -> bool:
 
 
 async def explain(
-    request: Request[Router], placement: ChunkMap | Target, verbosity: str
+    request: Request[Router], placement: ChunkMap | ShardTarget, verbosity: str
 ) -> Document:
     """Explain a split pipeline: the plan of each shard, and the work of the router's stages."""
     router, body = request.node, await with_default_collation(request.body, placement)

@@ -138,6 +138,7 @@ async def create_user(request: Request[Member]) -> Reply:
     document["roles"] = role_documents(read_roles(request, args["roles"], store))
     if store.get(USERS, name) is not None:
         raise MongoError(51003, f'User "{name}" already exists')
+    request.node.before_new_user()
     with store.unit() as unit:
         unit.put(collection, document)
     return {}

@@ -118,7 +118,7 @@ async def may_leave(request: Request[Member]) -> Reply:
 
 
 async def clear_identity(request: Request[Member]) -> Reply:
-    """Leave the cluster: at once, or with the value `afterReaders`, which older shards ignore."""
+    """Leave the cluster: at once, or after its last readers with the value `afterReaders`."""
     await departure.begin(request.node.migrations, awaits_readers=request.target == "afterReaders")
     return {}
 

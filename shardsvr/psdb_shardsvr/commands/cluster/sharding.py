@@ -272,17 +272,6 @@ def _range(args: Document) -> tuple[KeyPattern, bytes, bytes]:
     return pattern, pattern.bound_key(args["min"]), pattern.bound_key(args["max"])
 
 
-async def range_size(request: Request[Member]) -> Reply:
-    """Return a range's size in bytes and its document count."""
-    collection = _collection(request, required=False)
-    if collection is None:
-        return {"size": Int64(0), "count": Int64(0)}
-    size, count = await cloning.size_of(
-        collection, *_range(request.args), request.op.yield_point, enough=request.args.get("enough")
-    )
-    return {"size": Int64(size), "count": Int64(count)}
-
-
 async def auto_split(request: Request[Member]) -> Reply:
     """Return split points that divide a range into chunks of at most `bytesMax`."""
     collection = _collection(request, required=False)
@@ -467,7 +456,6 @@ COMMANDS = (
     bind("_shardsvrMoveRange", move_range),
     bind("_shardsvrOrphans", orphans),
     bind("_shardsvrPassTime", pass_time),
-    bind("_shardsvrRangeSize", range_size),
     bind("_shardsvrReceiveBatch", receive_batch),
     bind("_shardsvrReceiveEnd", receive_end),
     bind("_shardsvrReceiveStart", receive_start),

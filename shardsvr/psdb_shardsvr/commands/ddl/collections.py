@@ -36,6 +36,7 @@ from psdb_shardsvr.commands.ddl.collection_options import (
     notes,
     same_options,
 )
+from psdb_shardsvr.commands.ddl.copies import rename_by_copy
 from psdb_shardsvr.commands.ddl.index_options import modify_index
 from psdb_shardsvr.commands.ddl.replaced import repeated_if_replaced
 from psdb_shardsvr.commands.targets import find_collection, name_of
@@ -316,10 +317,13 @@ async def _rename(
         if "targetDefinition" in request.args:
             still_defined_as(request.args["targetDefinition"], request.args["to"])(current)
 
-    change = member.engine.rename_collection(
-        collection, to_db, to_name, drop_target, check=check, uuid=request.message.replayed
-    )
-    await member.catalog.change(change, request.op)
+    if to_db == source_db:
+        change = member.engine.rename_collection(
+            collection, to_db, to_name, drop_target, check=check
+        )
+        await member.catalog.change(change, request.op)
+    else:
+        await rename_by_copy(request, collection, to_db, to_name, drop_target, check)
     source, uuid = f"{source_db}.{source_name}", collection.uuid.as_uuid()
     await member.cursors.fail(
         source,

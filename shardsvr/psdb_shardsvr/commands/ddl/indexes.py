@@ -415,18 +415,7 @@ def describe_index(index: Index) -> Document:
     return {name: spec[name] for name in INDEX_OPTIONS if name in spec} | spec
 
 
-async def rollback_indexes(request: Request[Member]) -> Reply:
-    """Drop the indexes of a command that failed on another shard, for a router of version 0.3.0."""
-    member, collection = request.node, find_collection(request)
-    if collection is not None:
-        for index in [collection.indexes.get(name) for name in request.args["indexes"]]:
-            if index is not None:
-                await member.catalog.change(member.engine.rollback_index(collection, index))
-    return {}
-
-
 COMMANDS = (
-    bind("_shardsvrTakeBackIndexes", rollback_indexes),
     bind("createIndexes", create_indexes),
     bind("deleteIndexes", drop_indexes),
     bind("dropIndexes", drop_indexes),

@@ -23,7 +23,7 @@ from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.read import Read
-from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.reads.source import ReadSource
 from psdb_store.records.collection import Collection
 
 _API_V1_MISSING: Final = ("geoHaystack", "text")
@@ -46,7 +46,7 @@ async def _chunks(request: Request[Member], name: str) -> AsyncIterator[list[Doc
     context = replace(context, table_scans=False)  # as in MongoDB
     order = compile_sort(CHUNK_ORDER, context)
     read = Read(context, env, {"files_id": request.target}, sort=order, is_live=True)
-    plan = plan_read(Source(request.op, collection), read).open()
+    plan = plan_read(ReadSource(request.op, collection), read).open()
     async for records in plan.batches(lambda: request.op):
         yield [record.document() for record in records]
 

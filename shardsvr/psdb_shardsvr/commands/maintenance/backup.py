@@ -16,12 +16,12 @@ from psdb_shardsvr.maintenance.backups import Backup
 from psdb_shardsvr.member import Member
 from psdb_store import own_indexes
 from psdb_store.files import manifest as manifests
-from psdb_store.files import snapshot
+from psdb_store.files import secured_mark, snapshot
 from psdb_world.hybrid_clock import timestamp_to_int
 
 
 async def begin(request: Request[Member]) -> Reply:
-    """Pin the files. A client of an earlier release takes no log, and needs a new checkpoint."""
+    """Pin the files. A member that heals takes no log, and so needs a new checkpoint."""
     member = request.node
     engine = member.engine
     if request.target != snapshot.WITH_LOG:
@@ -39,6 +39,7 @@ async def begin(request: Request[Member]) -> Reply:
         "backup": member.backups.add(backup, member.world.clock.monotonic(), member.world.random),
         "manifest": Binary(line),
         "files": files,
+        "secured": member.enforces_auth or secured_mark.exists(member.world.disk, engine.dbpath),
         "logEnd": Int64(engine.commit_index),
         "entryFormat": engine.raft_log.log_format(),
     }

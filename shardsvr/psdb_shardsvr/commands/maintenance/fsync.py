@@ -8,7 +8,6 @@ from psdb_server.commands.fsync import LOCKED_INFO, lock_timeout_ms
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.member import Member
 from psdb_store.engine import Engine
-from psdb_store.files.snapshot import WITH_LOG
 
 
 async def fsync(request: Request[Member]) -> Reply:
@@ -19,8 +18,7 @@ async def fsync(request: Request[Member]) -> Reply:
         return {"numFiles": 1}
     locks = await member.fsync_lock.lock(lock_timeout_ms(request))
     try:
-        # A backup by a 0.3.0 router needs no checkpoint, and may lack the room for one.
-        await _freeze(member, saves=request.target != WITH_LOG)
+        await _freeze(member)
     except BaseException:
         _unlock(member)
         raise
@@ -34,15 +32,14 @@ async def fsync_unlock(request: Request[Member]) -> Reply:
     return {"info": "fsyncUnlock completed", "lockCount": Int64(locks)}
 
 
-async def _freeze(member: Member, *, saves: bool) -> None:
+async def _freeze(member: Member) -> None:
     """Stop the writers that do not consult the lock: replication and checkpoints."""
     replica_set = member.replica_set
     if replica_set is not None and replica_set.driver is not None:
         await replica_set.driver.pause()
         replica_set.heartbeats.send_now()
     for engine in _engines(member):
-        if saves:
-            await engine.checkpoint()
+        await engine.checkpoint()
         if member.fsync_lock.is_frozen:  # another client may have unlocked it already
             await engine.checkpointer.hold()
         await engine.journal.settle()

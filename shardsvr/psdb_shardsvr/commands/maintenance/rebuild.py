@@ -17,13 +17,11 @@ from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.capped import capped_options
 from psdb_shardsvr.catalog.collections import dropped, not_on_view
+from psdb_shardsvr.commands.ddl.copies import copy_documents
 from psdb_shardsvr.commands.ddl.indexes import describe_index
 from psdb_shardsvr.commands.diagnostics.stats import free_bytes
 from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.writes import units
-from psdb_shardsvr.writes.target import Target
-from psdb_shardsvr.writes.writer import Writer
 from psdb_store.indexes.builds import refill_in_slices
 from psdb_store.maintenance import compact as rewrite
 from psdb_store.records.collection import Collection
@@ -90,18 +88,6 @@ async def _source(request: Request[Member], name: str) -> Collection:
     return collection
 
 
-async def _copy(request: Request[Member], source: Collection, target: Collection) -> None:
-    """Copy a collection's documents into a capped collection, which may evict the oldest."""
-    engine = request.node.engine
-    after: int | None = None
-    writer = Writer(engine, request.op, request.command.name)
-    while records := source.scan(after, units.DOCUMENTS_MAX):
-        raws = [record.raw for record in records]
-        del raws[units.fitting(list(map(len, raws))) :]
-        after = records[len(raws) - 1].rid
-        await request.node.inserts.fill(writer, Target(target, None), raws, fills=False)
-
-
 def _capped(request: Request[Member]) -> Document:
     """Return the new capped collection's options. Raises InvalidOptions (72) without a size."""
     size: Any = request.args.get("size")
@@ -125,7 +111,7 @@ async def _fill_capped(
     options |= {name: source.options[name] for name in _KEPT_OPTIONS if name in source.options}
     made = await member.catalog.change(member.engine.create_collection(source.db, name, options))
     try:
-        await _copy(request, source, made)
+        await copy_documents(request, source, made)
     except BaseException:
         await member.catalog.change(member.engine.drop_collection(made))
         raise

@@ -64,6 +64,7 @@ async def get_more(request: Request[Member]) -> Reply:
         await node.cursors.end(cursor)
         raise
     node.cursors.checkin(cursor)
+    request.op.cursor_id = cursor.id
     if (cursor.command.get("readConcern") or {}).get("level") == "linearizable":
         await request.node.read_concern.linearize()
     request.op.returned = len(batch)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError, is_interruption
+from psdb_base.identifiers.addresses import split_address
 from psdb_base.limits import MONGODB_VERSION, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
 from psdb_query import columnar
@@ -161,8 +162,8 @@ def _finish(request: Request[Member], document: Document) -> Document:
         **document,
         "command": command | {"$db": request.db},
         "serverInfo": {
-            "host": node.host.rpartition(":")[0],
-            "port": int(node.host.rpartition(":")[2]),
+            "host": split_address(node.host)[0],
+            "port": split_address(node.host)[1],
             "version": MONGODB_VERSION,
             "gitVersion": "psdb",
         },

@@ -211,7 +211,8 @@ def plan_find(
     memory_bytes = request.node.parameters[SORT_MEMORY]
     spills = read.sort is not None and _may_spill(request, read)
     # `explain` has no external sort, so it keeps in memory what the query would spill.
-    read.options.update(sort_memory_bytes=memory_bytes, bounds_memory=not (is_explained and spills))
+    read.options["bounds_memory"] = not (is_explained and spills)
+    read.options["sort_memory_bytes"] = memory_bytes
     if spills and (early := request.node.world.spill_sizes):
         read.options["spill_bytes"] = early.sort_bytes
     if request.args.get("returnKey"):
@@ -225,7 +226,7 @@ def plan_find(
 def open_find(request: Request[Member], collection: Collection) -> FindSource:
     """Plan a find and open its source."""
     opened = plan_find(request, collection).open()
-    plan, execution, scripts = opened.planned, opened.execution, opened.read.context.javascript
+    plan, execution, scripts = opened.planned, opened.running, opened.read.context.javascript
     projection, env = plan.query.projection, plan.query.env
     # As in MongoDB, `returnKey` overrides the projection and `showRecordId`.
     returns_key = request.args.get("returnKey")

@@ -10,12 +10,12 @@ from psdb_shardsvr.commands.diagnostics.stages import source_rows
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.search.source import LocalSource
-from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.sharding.scope import ShardScope
 from psdb_store.records.collection import Collection
 
 
 def ports_for(
-    request: Request[Member], scope: Scope | None = None, *, validates: bool = True
+    request: Request[Member], scope: ShardScope | None = None, *, validates: bool = True
 ) -> Ports:
     member = request.node
     rows = partial(source_rows, member)

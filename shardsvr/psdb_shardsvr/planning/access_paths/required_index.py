@@ -106,7 +106,7 @@ def _near_node(query: Query, found: Access, predicates: Predicates) -> nodes.Geo
 
 
 def _open_near(found: Access, query: Query) -> Stage:
-    from psdb_shardsvr.planning.stages.geo_near import InPlane, Nearest, OnSphere, Space, Target
+    from psdb_shardsvr.planning.stages.geo_near import InPlane, Nearest, NearTarget, OnSphere, Space
     from psdb_store.indexes.geo import grid_of
 
     near = query.filter.near
@@ -115,7 +115,7 @@ def _open_near(found: Access, query: Query) -> Stage:
     flat = index.key_pattern[near.path] == "2d"
     condition = near.condition
     space: Space = InPlane(condition, grid_of(index.spec)) if flat else OnSphere(condition)
-    target = Target(
+    target = NearTarget(
         found,
         list(index.key_pattern).index(near.path),
         space,

@@ -142,7 +142,7 @@ class InPlane:
         return None
 
 
-class Target(Struct, frozen=True):
+class NearTarget(Struct, frozen=True):
     """The parameters of a nearest-neighbor search.
 
     Args:
@@ -161,7 +161,7 @@ class Target(Struct, frozen=True):
     distance: Callable[[Document], float | None]
 
 
-def _key_prefix(target: Target) -> bytes | None:
+def _key_prefix(target: NearTarget) -> bytes | None:
     """Return the key bytes before the cell id, if the bounds fix those and nothing else."""
     fields, at = target.access.bounds.fields, target.field
     if not all(part.is_full for part in fields[at + 1 :]):
@@ -201,7 +201,7 @@ class Nearest(Stage):
         "cells",
     )  # fmt: skip
 
-    def __init__(self, collection: State, target: Target, selector: Selector | None) -> None:
+    def __init__(self, collection: State, target: NearTarget, selector: Selector | None) -> None:
         super().__init__()
         self._collection = collection
         self._target = target

@@ -24,7 +24,7 @@ from psdb_query.search.fulltext.matching.matches import (
     single_precision,
 )
 from psdb_query.search.model import search_error
-from psdb_query.search.segments.snapshot import Placed, Snapshot
+from psdb_query.search.segments.snapshot import Placed, SegmentSnapshot
 from psdb_query.search.slices import pace_elements
 
 CLAUSES_MAX: Final = 1024
@@ -86,7 +86,7 @@ class Searcher(Struct, frozen=True):
     """
 
     contents: FullTextContents
-    snapshot: Snapshot
+    snapshot: SegmentSnapshot
     level: Level
     explains: bool = False
     is_partial: bool = False

@@ -1,4 +1,4 @@
-"""Lookups: executions of a `LookupPlan` with the constants of one filter.
+"""Lookups: executions of a `IndexLookupPlan` with the constants of one filter.
 
 A lookup is not planned, and compiles only the conditions that are not simple. It reads any `State`
 without yielding. It therefore gives up after a few hundred keys, and the query is then planned.
@@ -24,9 +24,9 @@ from psdb_query.filters.shapes import EQUALITY, FilterShape, parameterize, simpl
 from psdb_query.filters.tree import GuardRule
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.planning.cheap_filters import cheap_filter, context_of
-from psdb_shardsvr.planning.lookup_plans import (
+from psdb_shardsvr.planning.index_lookup_plans import (
     KEYS_MAX,
-    LookupPlan,
+    IndexLookupPlan,
     Order,
     Scan,
     derive,
@@ -52,7 +52,7 @@ _MASKED_KEYS_MAX: Final = 32_768
 _NO_ENV: Final[dict[str, Any]] = {}
 
 
-class Lookup:
+class IndexLookup:
     """A lookup plan with the constants of one filter. It is valid until the next yield.
 
     Attributes:
@@ -69,7 +69,7 @@ class Lookup:
     def __init__(
         self,
         state: State,
-        plan: LookupPlan,
+        plan: IndexLookupPlan,
         spec: Document,
         others: Filter | None,
         scans: list[Scan],
@@ -296,7 +296,7 @@ def bind_lookup(
     wanted: Order = (),
     hint: Any = None,
     collation: Collation | None = None,
-) -> Lookup | None:
+) -> IndexLookup | None:
     """Return the lookup for a filter, or None if the filter must be compiled and planned.
 
     That includes every invalid filter. The collection must satisfy `has_lookups`.
@@ -307,7 +307,7 @@ def bind_lookup(
         return None
     (shape, spec), collection = found, state.collection
     cache, key = cache_of(collection), lookup_key(shape, wanted, hint, collation)
-    plan: LookupPlan | None = cache.get(key)
+    plan: IndexLookupPlan | None = cache.get(key)
     if plan is None:
         if (
             wanted != ()
@@ -324,7 +324,9 @@ def bind_lookup(
     return _bound(state, plan, spec, op.optimizations.version)
 
 
-def _bound(state: State, plan: LookupPlan, spec: Document, version: Version) -> Lookup | None:
+def _bound(
+    state: State, plan: IndexLookupPlan, spec: Document, version: Version
+) -> IndexLookup | None:
     """Return the lookup of a plan for a filter in normal form, or None if it has none."""
     others = None
     if plan.others:
@@ -343,12 +345,12 @@ def _bound(state: State, plan: LookupPlan, spec: Document, version: Version) -> 
         scans = [(plan.index, ranges, plan.reverse)]
     if isinstance(state, Snapshot) and any(state.is_behind(scan[0]) for scan in scans):
         return None
-    return Lookup(state, plan, spec, others, scans, is_exact)
+    return IndexLookup(state, plan, spec, others, scans, is_exact)
 
 
 def _plan_by_id(
     collection: Collection, shape: FilterShape, spec: Document, collation: Collation | None
-) -> LookupPlan | None:
+) -> IndexLookupPlan | None:
     """Return the plan of a filter with an equality on `_id`, which the planner need not choose."""
     if ("_id", EQUALITY) not in shape or collection.id_index is None:
         return None

@@ -44,6 +44,7 @@ from psdb_query.dependencies import Dependencies
 from psdb_query.expressions.core import Expr
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.joins.cached_input import run_over
+from psdb_query.stages.joins.foreign_source import ForeignSource
 from psdb_query.stages.joins.full_read import (
     COLUMN_SPEEDUP,
     FILTERED_VALUES_MAX,
@@ -72,7 +73,7 @@ from psdb_query.stages.joins.time_bounds import bounds_time, series_length
 from psdb_query.stages.joins.views import ExpandedView, stored_of, stored_path_of
 from psdb_query.stages.model import Run, StageContext, collect, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import Batch, ForeignSource
+from psdb_query.stages.ports import Batch
 from psdb_query.stages.scan_order import NATURAL_ORDER, ScanOrder, most_frequent
 
 LOOKUP_VALUES: Final = 8192

@@ -1,17 +1,21 @@
-"""A catalog change waits for a capped copy of its collection, as for MongoDB's exclusive lock."""
+"""A catalog change waits for a copy of its collection, as for MongoDB's exclusive lock."""
 
 from __future__ import annotations
 
 import asyncio
+from itertools import product
 
 import pytest
 
+from psdb_query.geo import geojson
+from psdb_shardsvr.commands.ddl import copies
 from psdb_shardsvr.commands.maintenance import rebuild
 from support.stall_kit import on_deployment
 
 COPIES = {
     "convertToCapped": {"convertToCapped": "c", "size": 4096},
     "cloneCollectionAsCapped": {"cloneCollectionAsCapped": "c", "toCollection": "t", "size": 4096},
+    "renameCollection": {"renameCollection": "d.c", "to": "e.c", "$db": "admin"},
 }
 RENAME = {"dropTarget": True, "$db": "admin"}
 CHANGES = {
@@ -34,9 +38,9 @@ async def prepared(server):
     await server.run({"createIndexes": "c", "indexes": [{"key": {"a": 1}, "name": "a"}]})
 
 
-async def contents(server):
+async def contents(server, db="d"):
     async def batch(command):
-        return (await server.run(command))["cursor"]["firstBatch"]
+        return (await server.run(command | {"$db": db}))["cursor"]["firstBatch"]
 
     return {
         (name := row["name"]): [
@@ -50,22 +54,26 @@ async def contents(server):
 
 async def paused(server, command, monkeypatch, is_routed=False):
     """Start a copy, and return its task and the event for which it waits after its last read."""
-    copy, copied, resume = rebuild._copy, asyncio.Event(), asyncio.Event()
+    copy, copied, resume = copies.copy_documents, asyncio.Event(), asyncio.Event()
 
     async def slow_copy(*arguments):
         await copy(*arguments)
         copied.set()
         await resume.wait()
 
-    monkeypatch.setattr(rebuild, "_copy", slow_copy)
+    for module in (copies, rebuild):
+        monkeypatch.setattr(module, "copy_documents", slow_copy)
     task = asyncio.ensure_future((server if is_routed else server.on_shard()).run(command))
     await copied.wait()
     return task, resume
 
 
 @pytest.mark.parametrize("is_routed", [False, True])
-@pytest.mark.parametrize("change", CHANGES)
-@pytest.mark.parametrize("copy", COPIES)
+@pytest.mark.parametrize(
+    ("copy", "change"),
+    # `$out` fails if its target loses an index while it runs.
+    [pair for pair in product(COPIES, CHANGES) if pair != ("renameCollection", "$out")],
+)
 def test_a_change_during_a_copy_follows_it(copy, change, is_routed, monkeypatch):
     async def changed(server):
         return (await (server if is_routed else server.on_shard()).send(CHANGES[change]))["ok"]
@@ -150,5 +158,90 @@ def test_a_collection_that_becomes_capped_is_not_sharded(monkeypatch):
         assert (await sharding).get("code") == 72
         await server.run({"insert": "c", "documents": [{"_id": 3}]})
         assert (await contents(server))["c"][2] == [{"_id": 1}, {"_id": 3}]
+
+    on_deployment(scenario)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"capped": True, "size": 4096, "max": 2},
+        {"clusteredIndex": {"key": {"_id": 1}, "unique": True}},
+        {"collation": {"locale": "fr"}, "validator": {"absent": 1}},
+    ],
+)
+def test_a_rename_to_another_database_keeps_everything(options):
+    async def scenario(server):
+        await server.run({"create": "c", **options})
+        documents = [{"_id": 2, "a": 1}, {"_id": 1, "a": 2}]
+        await server.run({"insert": "c", "documents": documents, "bypassDocumentValidation": True})
+        index = {"key": {"a": 1}, "name": "a", "unique": True, "hidden": True}
+        await server.run({"createIndexes": "c", "indexes": [index]})
+        before = await contents(server)
+        await server.run(COPIES["renameCollection"])
+        assert (await contents(server), await contents(server, "e")) == ({}, before)
+
+    on_deployment(scenario)
+
+
+def test_a_rename_to_another_database_keeps_a_shape_that_is_now_refused(monkeypatch):
+    ring = [[-180, 0], [-170, 10], [170, 10], [180, 0]]
+    documents = [{"_id": 1, "g": {"type": "Polygon", "coordinates": [ring]}}]
+
+    async def scenario(server):
+        index = {"key": {"g": "2dsphere"}, "name": "g"}
+        await server.run({"createIndexes": "c", "indexes": [index]})
+        with monkeypatch.context() as earlier_release:
+            earlier_release.setattr(geojson, "check_new_shape", lambda _: None)
+            await server.run({"insert": "c", "documents": documents})
+        await server.run(COPIES["renameCollection"])
+        assert (await contents(server, "e"))["c"][2] == documents
+
+    on_deployment(scenario)
+
+
+def test_a_write_during_a_rename_to_another_database_follows_it(monkeypatch):
+    async def scenario(server):
+        await prepared(server)
+        shard = server.on_shard()
+        copying, resume = await paused(server, COPIES["renameCollection"], monkeypatch)
+        inserting = asyncio.ensure_future(shard.run({"insert": "c", "documents": [{"_id": 3}]}))
+        await asyncio.wait([inserting], timeout=2)
+        resume.set()
+        await asyncio.gather(copying, inserting)
+        assert (await contents(shard))["c"][2] == [{"_id": 3}]
+        assert (await contents(shard, "e"))["c"][2] == [{"_id": 1}]
+
+    on_deployment(scenario)
+
+
+@pytest.mark.parametrize("change", [{"create": "c"}, {"dropDatabase": 1}])
+def test_a_rename_that_loses_its_target_keeps_the_source(change, monkeypatch):
+    async def scenario(server):
+        await prepared(server)
+        shard = server.on_shard()
+        before = await contents(shard)
+        copying, resume = await paused(server, COPIES["renameCollection"], monkeypatch)
+        await shard.run(change | {"$db": "e"})
+        expected = [name for name in await contents(shard, "e") if name == "c"]
+        resume.set()
+        await asyncio.wait([copying])
+        assert copying.exception() is not None
+        assert (await contents(shard), list(await contents(shard, "e"))) == (before, expected)
+
+    on_deployment(scenario)
+
+
+def test_renames_in_opposite_directions_both_end(monkeypatch):
+    async def scenario(server):
+        await prepared(server)
+        shard = server.on_shard()
+        await shard.run({"create": "c", "$db": "e"})
+        there, resume = await paused(server, COPIES["renameCollection"] | RENAME, monkeypatch)
+        back = asyncio.ensure_future(shard.run({"renameCollection": "e.c", "to": "d.c", **RENAME}))
+        await asyncio.wait([back], timeout=2)
+        resume.set()
+        await asyncio.gather(there, back)
+        assert (await contents(shard))["c"][2] == [{"_id": 1}]
 
     on_deployment(scenario)

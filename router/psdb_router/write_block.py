@@ -1,7 +1,8 @@
 """`setUserWriteBlockMode` for the changes that a router or the config server makes in steps.
 
 A shard enforces the block on the commands of clients. The steps of these changes must not fail
-halfway, so they are exempt, and the router refuses a change before it takes effect.
+halfway, so they are exempt, and the router refuses a change before it takes effect. It also
+enforces the block for external shards, which know nothing of it.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Lookup plans: generic plans that serve all filters of a shape, whatever their constants are.
+"""Plans of index lookups, which serve all filters of a shape, whatever their constants are.
 
-When the planner chooses scans of indexes for a query, it caches a `LookupPlan` for its shape.
+When the planner chooses scans of indexes for a query, it caches a `IndexLookupPlan` for its shape.
 The planner contributes only the choice of the index, so the result cannot depend on the constants
 of the query that happened to be planned. For simple conditions, the lookup plan works out once
 which of them and which order that index provides. For others, and for an `$or` over several
-indexes, it computes the bounds for each execution. `lookups` executes these plans.
+indexes, it computes the bounds for each execution. `index_lookups` executes these plans.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from psdb_base.documents import order
 from psdb_base.documents.paths import array_index
 from psdb_base.documents.values import Document
 from psdb_query.bounds.index import Predicates
-from psdb_query.bounds.intervals import Scope, all_of, field_bounds
+from psdb_query.bounds.intervals import BoundsScope, all_of, field_bounds
 from psdb_query.bounds.ranges import PREFIX_END, FieldEncoding, Range, is_point, key_ranges
 from psdb_query.context import Collation
 from psdb_query.filters import Filter, tree
@@ -101,7 +101,7 @@ def _index_scans(node: nodes.Node) -> list[Any]:
     return list(scans) if are_plain else []
 
 
-class LookupPlan(Struct):
+class IndexLookupPlan(Struct):
     """How a scan answers the filters of one shape.
 
     Attributes:
@@ -189,7 +189,7 @@ class LookupPlan(Struct):
     def _with_range(
         self, prefixes: list[bytes], path: str, condition: Document, column: FieldEncoding
     ) -> list[Range] | None:
-        scope = Scope(self.collation)
+        scope = BoundsScope(self.collation)
         parts = [
             field_bounds(tree.Compare(path, operator, value), scope)  # type: ignore[arg-type]
             for operator, value in condition.items()
@@ -246,7 +246,7 @@ def remember_lookup(
     index = scans[0].index if scans else None
     keys_max = KEYS_MAX if entry is None else min(KEYS_MAX, max(entry.allowance, FIRST_ROUND) // 2)
     key = lookup_key(shape, wanted, query.hint, query.collation)
-    known: LookupPlan | None = cache.get(key)
+    known: IndexLookupPlan | None = cache.get(key)
     if known is not None and known.index is index and known.keys_max == keys_max:
         if known.choice is None or all(each.index.name in known.choice.indexes for each in scans):
             return
@@ -268,7 +268,7 @@ def remember_lookup(
         cache.put(key, plan, sum([len(name) for name, _ in shape]))
 
 
-def _has_further_bounds(scan: Any, plan: LookupPlan) -> bool:
+def _has_further_bounds(scan: Any, plan: IndexLookupPlan) -> bool:
     """Return whether a scan is also bounded by conditions that are not simple, such as an `$or`."""
     fields = scan.fields if isinstance(scan, nodes.IndexScan) else scan.bounds.fields
     return not all(field.is_full for field in fields[len(plan.bounded) :])
@@ -276,13 +276,15 @@ def _has_further_bounds(scan: Any, plan: LookupPlan) -> bool:
 
 def _of_choice(
     choice: IndexChoice, query: Query, shape: FilterShape, spec: Document
-) -> LookupPlan | None:
+) -> IndexLookupPlan | None:
     """Return the plan for a choice of indexes, if it serves the query for which it was made."""
     chosen = cheap_filter(spec, query.collation, query.filter.context.version)
     if chosen is None or choice.scans(query.state, chosen) is None:
         return None
     index, others = next(iter(choice.indexes.values())), tuple([name for name, _ in shape])
-    return LookupPlan(index, (), (), others, query.collation, choice=choice) if others else None
+    return (
+        IndexLookupPlan(index, (), (), others, query.collation, choice=choice) if others else None
+    )
 
 
 def _has_no_options(query: Query) -> bool:
@@ -311,7 +313,7 @@ def _must_scan(query: Query, shape: FilterShape) -> bool:
 
 def derive(
     index: Index, shape: FilterShape, wanted: Order, collation: Collation | None
-) -> LookupPlan | None:
+) -> IndexLookupPlan | None:
     """Return an index's lookup plan for a shape, or None if the index needs the planner."""
     if index.kind not in _INDEX_KINDS or index.partial is not None:
         return None
@@ -349,7 +351,7 @@ def derive(
 
 def _union(
     index: Index, spec: Document, collation: Collation | None, *, in_order: bool
-) -> LookupPlan | None:
+) -> IndexLookupPlan | None:
     """Return the plan for an `$or` whose branches all have one shape, or else None."""
     found = parameterize(spec["$or"][0])
     plan = None if found is None else derive(index, found[0], (), collation)
@@ -363,12 +365,12 @@ def _union(
 
 def _with_residual(
     index: Index | None, bounded: list[_Bounded], shape: FilterShape, collation: Collation | None
-) -> LookupPlan:
+) -> IndexLookupPlan:
     answered = {path for path, _, column in bounded if column.point_key is None}
     rest = [(name, kind) for name, kind in shape if name not in answered]
     simple = tuple((name, kind) for name, kind in rest if kind in SIMPLE_KINDS)
     others = tuple(name for name, kind in rest if kind not in SIMPLE_KINDS)
-    return LookupPlan(index, tuple(bounded), simple, others, collation)
+    return IndexLookupPlan(index, tuple(bounded), simple, others, collation)
 
 
 def _array_fields(index: Index) -> frozenset[str]:
