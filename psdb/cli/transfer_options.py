@@ -67,7 +67,8 @@ def _add_common(parser: argparse.ArgumentParser, *, collection_required: bool) -
         "--collection",
         metavar="NAME",
         required=collection_required,
-        help="collection" + ("" if collection_required else " (default: the file's base name)"),
+        help="collection"
+        + ("" if collection_required else " (default: the file's name, if it has no further dot)"),
     )
     parser.add_argument("-f", "--fields", metavar="NAMES", help="comma-separated field names")
     parser.add_argument("--fieldFile", metavar="FILE", help="read --fields from FILE, one per line")
@@ -79,21 +80,34 @@ def add_export_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("positional_uri", nargs="?", metavar="URI", help="same as --uri")
     _add_common(parser, collection_required=True)
 
-    add = parser.add_argument_group("selection").add_argument
+    selection = parser.add_argument_group("selection")
+    add = selection.add_argument
     add("-q", "--query", metavar="JSON", help="export only documents that match this filter")
     add("--queryFile", metavar="FILE", help="read the --query filter from FILE")
+    add(
+        "--pipeline",
+        metavar="JSON",
+        help="export the results of this aggregation pipeline, which cannot have $out or $merge",
+    )
     add("--sort", metavar="JSON", help="sort order, such as '{\"age\": -1}'")
     add("--skip", type=_count, default=0, metavar="N", help="skip the first N documents")
     add("--limit", type=int, default=0, metavar="N", help="export at most N documents")
     add("--readPreference", metavar="MODE|JSON", help="replica set members to read from")
     add("--forceTableScan", action="store_true", help="do not use an index")
-    add("--assertExists", action="store_true", help="fail if the collection does not exist")
+    add = selection.add_mutually_exclusive_group().add_argument
+    add("--assertExists", action="store_true", help="fail if the collection is missing (default)")
+    add("--allowEmpty", action="store_true", help="export a missing collection as an empty one")
 
     add = parser.add_argument_group("output").add_argument
-    add("-o", "--out", metavar="FILE", help="output file; .gz compresses it (default: stdout)")
+    add(
+        "-o",
+        "--out",
+        metavar="FILE",
+        help="output file; .bz2, .gz, .xz, .zip or .zst compresses it (default: stdout)",
+    )
     add(
         "--type",
-        choices=("csv", "json", "tsv", "xlsx"),
+        choices=("csv", "json", "parquet", "tsv", "xlsx"),
         help="output format (default: from the extension of --out, otherwise json)",
     )
     add(
@@ -108,8 +122,16 @@ def add_export_flags(parser: argparse.ArgumentParser) -> None:
     add(
         "--escapeFormulas",
         action="store_true",
-        help="in CSV and TSV, prefix an apostrophe to text that a spreadsheet would evaluate as "
-        "a formula",
+        default=None,
+        help="in CSV and TSV, prefix an apostrophe to all text that a spreadsheet would evaluate "
+        "(default: only to text that can call a function or a program)",
+    )
+    add(
+        "--noEscapeFormulas",
+        dest="escapeFormulas",
+        action="store_false",
+        default=None,
+        help="in CSV and TSV, write all text as it is",
     )
 
 
@@ -143,6 +165,11 @@ def add_import_flags(parser: argparse.ArgumentParser) -> None:
     )
     add("--jsonArray", action="store_true", help="require the input to be a JSON array")
     add("--legacy", action="store_true", help="accept mongo shell notation, such as ISODate(…)")
+    add(
+        "--basicTypes",
+        action="store_true",
+        help="infer no dates, nulls or decimals, and ignore the collection's types when inserting",
+    )
     _add_table_flags(parser)
     _add_write_flags(parser)
 
@@ -164,14 +191,25 @@ def _add_table_flags(parser: argparse.ArgumentParser) -> None:
     add("--delimiter", type=_delimiter, metavar="CHARACTER", help="delimiter (default: detected)")
     add("--decimal", choices=(".", ","), help="decimal separator (default: detected)")
     add(
+        "--dateOrder",
+        choices=("dmy", "mdy"),
+        help="whether 1/2/2024 has the day or the month first (default: detected in each column)",
+    )
+    add(
+        "--totals",
+        choices=("keep", "skip", "stop"),
+        default="stop",
+        help="action for a row such as Total that holds the sums of others (default: %(default)s)",
+    )
+    add(
         "--columnType",
         type=_column_type,
         action="append",
         default=[],
         metavar="NAME=TYPE",
         help="type of one column, such as zip=string, day=date or _id=objectId; the name * "
-        "stands for all other columns; may be repeated (default: inferred from the whole "
-        "column)",
+        "stands for all other columns; may be repeated (default: the field's type in the "
+        "collection, or else inferred from the whole column)",
     )
     add(
         "--columnsHaveTypes",
@@ -182,7 +220,8 @@ def _add_table_flags(parser: argparse.ArgumentParser) -> None:
         "--parseGrace",
         choices=("autoCast", "skipField", "skipRow", "stop"),
         default="stop",
-        help="action when a value does not match its declared type (default: %(default)s)",
+        help="action when a value does not match its declared or stored type, or a formula has "
+        "no result (default: %(default)s)",
     )
     add("--ignoreBlanks", action="store_true", help="omit fields with empty values")
     add("--useArrayIndexFields", action="store_true", help="read columns a.0,a.1 as an array")
@@ -194,13 +233,23 @@ def _add_table_flags(parser: argparse.ArgumentParser) -> None:
     add(
         "--unescapeFormulas",
         action="store_true",
-        help="remove the apostrophes that psdb export --escapeFormulas has added",
+        default=None,
+        help="remove the apostrophes that psdb export --escapeFormulas has added (default: those "
+        "of a plain export)",
+    )
+    add(
+        "--noUnescapeFormulas",
+        dest="unescapeFormulas",
+        action="store_false",
+        default=None,
+        help="keep all apostrophes",
     )
 
 
 def _add_write_flags(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument_group("writing").add_argument
     add("--drop", action="store_true", help="drop the collection once the input has been checked")
+    add("--allowEmpty", action="store_true", help="with --drop, accept an input without documents")
     add(
         "--mode",
         choices=("delete", "insert", "merge", "upsert"),
@@ -212,6 +261,11 @@ def _add_write_flags(parser: argparse.ArgumentParser) -> None:
         "--upsertFields",
         metavar="NAMES",
         help="comma-separated fields used to match existing documents (default: _id)",
+    )
+    add(
+        "--overwrite",
+        action="store_true",
+        help="merge every cell of an exported workbook, even if its field has changed since",
     )
     add("--stopOnError", action="store_true", help="stop at the first error")
     add(

@@ -24,10 +24,11 @@ class SeedError(Exception):
     """A file cannot be loaded. The message has its name, and the line if there is one."""
 
 
-def seed(database: Database[Any], directory: Path) -> list[str]:
+def seed(database: Database[Any], directory: Path, *, basic_types: bool = False) -> list[str]:
     """Load each file into the collection with its base name, and return the readers' warnings."""
     if not directory.is_dir():
         raise SeedError(f"{directory} is not a directory")
+    options = ReadOptions(is_seed=True, basic_types=basic_types)
     warnings = []
     for path in sorted(directory.iterdir()):
         lowered = path.name.lower()
@@ -36,7 +37,7 @@ def seed(database: Database[Any], directory: Path) -> list[str]:
         name = uncompressed_name(path.name).stem  # it can have dots, as `fs.files` does
         result = LoadResult()
         try:
-            with read_input(path, ReadOptions(columns_may_have_types=True)) as checked:
+            with read_input(path, options, collection=database[name]) as checked:
                 load(database[name], checked, WriteOptions(ordered=True), result)
         except (OSError, PyMongoError, TransferError) as error:
             raise SeedError(_message(path, error)) from None

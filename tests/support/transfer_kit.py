@@ -5,6 +5,8 @@ from __future__ import annotations
 import io
 from typing import Any, NamedTuple
 
+import xlwt
+
 from psdb.tools.transfer.exporting.exporter import export_documents
 from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ExportOptions, ReadOptions
@@ -32,6 +34,21 @@ def export(documents: list[dict[str, Any]], **options: Any) -> bytes:
     out = io.BytesIO()
     result = export_documents(map(bson_codec.encode, documents), out, ExportOptions(**options))
     assert result.count == len(documents)
+    return out.getvalue()
+
+
+def xls(cells: dict[tuple[int, int], Any]) -> bytes:
+    """Write an .xls file. A pair is a number with its format."""
+    book, out = xlwt.Workbook(), io.BytesIO()
+    sheet = book.add_sheet("Sheet1")
+    for (row, column), cell in cells.items():
+        if type(cell) is tuple:
+            sheet.write(row, column, cell[0], xlwt.easyxf(num_format_str=cell[1]))
+        elif str(cell).startswith("#"):
+            sheet.row(row).set_cell_error(column, cell)
+        else:
+            sheet.write(row, column, xlwt.Formula(cell[1:]) if str(cell)[:1] == "=" else cell)
+    book.save(out)
     return out.getvalue()
 
 

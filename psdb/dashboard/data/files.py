@@ -17,6 +17,7 @@ from psdb.tools.transfer.exporting.exporter import export_documents
 from psdb.tools.transfer.importing.loader import LoadResult, load
 from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions, split_names
+from psdb.tools.transfer.raw_documents import collection_uuid
 from psdb_base.documents.values import Document
 
 UPLOAD_BYTES_MAX: Final = 256 * 2**20
@@ -27,12 +28,14 @@ _PROBLEMS_MAX: Final = 10
 _COLUMN_TYPE: Final = "columnType."
 """The prefix of the parameters that declare a type, as in `columnType.day=date`."""
 _SWITCHES: Final = {
+    "basicTypes": "basic_types",
+    "headerline": "header_line",
     "ignoreBlanks": "ignore_blanks",
     "legacy": "legacy",
     "literalNames": "literal_names",
-    "unescapeFormulas": "unescape_formulas",
     "useArrayIndexFields": "array_index_fields",
 }
+_UNESCAPING: Final = {"": None, "all": True, "none": False}
 _DOWNLOADS: Final = {
     "canonical": ExportOptions(canonical=True, json_array=True, pretty=True),
     "csv": ExportOptions(format="csv", escape_formulas=True),
@@ -46,7 +49,12 @@ def download(session: Session, request: Document, out: BinaryIO) -> None:
     options = _DOWNLOADS.get(str(request.get("format")))
     if options is None:
         raise BadRequestError(f"format: expected one of {', '.join(_DOWNLOADS)}")
-    export_documents(query_of(session, request).results(time_ms=_DOWNLOAD_MS), out, options)
+    query = query_of(session, request)
+    # A projection may compute values, which a merge must not take for stored ones.
+    is_stored = query.pipeline is None and all(one in (0, 1) for one in query.projection.values())
+    if options.format == "xlsx" and is_stored:
+        options = replace(options, uuid=collection_uuid(query.collection))
+    export_documents(query.results(time_ms=_DOWNLOAD_MS), out, options)
 
 
 def import_file(session: Session, request: Document, file: BinaryIO) -> Document:
@@ -55,7 +63,10 @@ def import_file(session: Session, request: Document, file: BinaryIO) -> Document
     name, write_options = str(request.get("name") or ""), _write_options(request)
     keep_cells = write_options.mode != "insert"
     read_options = replace(_read_options(request), keep_cells=keep_cells)
-    with read_input(file, read_options, name=name, size_limit=UPLOAD_BYTES_MAX) as checked:
+    reading = read_input(
+        file, read_options, collection=collection, name=name, size_limit=UPLOAD_BYTES_MAX
+    )
+    with reading as checked:
         reply = {
             "summary": checked.summary,
             "count": checked.count,
@@ -91,7 +102,7 @@ def _choice(request: Document, name: str, choices: tuple[str, ...]) -> Any:
     """Return a parameter that must be one of the choices. The first is the default."""
     value = request.get(name) or choices[0]
     if value not in choices:
-        raise BadRequestError(f"{name}: expected one of {', '.join(choices)}")
+        raise BadRequestError(f"{name}: expected one of {', '.join(filter(None, choices))}")
     return value
 
 
@@ -106,7 +117,9 @@ def _write_options(request: Document) -> WriteOptions:
     )
     if keys and mode == "insert":
         raise BadRequestError("upsertFields: documents are matched only by merge and upsert")
-    return WriteOptions(mode=mode, upsert_fields=keys or ("_id",))
+    return WriteOptions(
+        mode=mode, upsert_fields=keys or ("_id",), overwrite=bool(request.get("overwrite"))
+    )
 
 
 def _read_options(request: Document) -> ReadOptions:
@@ -135,6 +148,9 @@ def _read_options(request: Document) -> ReadOptions:
     return ReadOptions(
         **given,
         fields=_names(request, "fields"),
+        date_order=_choice(request, "dateOrder", ("", "dmy", "mdy")) or None,
+        totals=_choice(request, "totals", ("stop", "keep", "skip")),
+        unescape_formulas=_UNESCAPING[_choice(request, "unescapeFormulas", tuple(_UNESCAPING))],
         column_types={
             name.removeprefix(_COLUMN_TYPE): str(value)
             for name, value in request.items()

@@ -9,10 +9,16 @@ import {bytes, full, plural} from "./format.js";
 
 const MODES = [["insert", "Insert"], ["merge", "Merge into matches"], ["upsert", "Replace matches (upsert)"]];
 const GRACES = [["stop", "Stop"], ["autoCast", "Keep it (autoCast)"], ["skipField", "Omit it (skipField)"], ["skipRow", "Omit the row (skipRow)"]];
+const DATE_ORDERS = [["", "Detect"], ["dmy", "Day first (dmy)"], ["mdy", "Month first (mdy)"]];
+const TOTALS = [["stop", "Stop"], ["skip", "Omit it (skip)"], ["keep", "Import it (keep)"]];
+const APOSTROPHES = [["", "Remove before calls"], ["all", "Remove all (--unescapeFormulas)"], ["none", "Keep (--noUnescapeFormulas)"]];
 const TYPES = ["string", "int32", "int64", "double", "decimal", "boolean", "date", "date(02/01/2006)", "date(01/02/2006)", "date(02.01.2006)",
   "objectId", "uuid", "json", "binary(base64)", "binary(hex)", "auto"];
 
 const notice = (text) => h("p", {class: "notice"}, text);
+
+/** Returns the collection that a file stands for, or nothing if a further dot leaves it in doubt. */
+const collectionName = (name) => /^([^.]*)(\.[a-z][^.]*)?$/i.exec(name.replace(/\.(bz2|gz|xz|zip|zst)$/i, ""))?.[1] ?? "";
 
 /** Opens the file chooser, and then the import dialog. */
 export function chooseFile(target, done) {
@@ -26,10 +32,12 @@ function optionInputs() {
   return [
     h("div", {class: "fields"}, detected("Delimiter", "delimiter"), detected("Decimal mark", "decimal"), detected("Encoding", "encoding"),
       detected("Sheet", "sheet"), detected("Title lines", "skipLines"), input("Column names (--fields)", "fields", {placeholder: "from the header"}),
-      choice("A cell of another type (--parseGrace)", "parseGrace", GRACES)),
+      choice("A cell of another type (--parseGrace)", "parseGrace", GRACES), choice("Dates with slashes (--dateOrder)", "dateOrder", DATE_ORDERS),
+      choice("A row of sums (--totals)", "totals", TOTALS), choice("An apostrophe before a formula", "unescapeFormulas", APOSTROPHES)),
+    checkbox("The first row is the header (--headerline)", "headerline"), checkbox("Infer no dates or nulls (--basicTypes)", "basicTypes"),
     checkbox("Omit empty cells (--ignoreBlanks)", "ignoreBlanks"), checkbox("Keep column names as written (--literalNames)", "literalNames"),
     checkbox("Read a.0, a.1 as an array (--useArrayIndexFields)", "useArrayIndexFields"),
-    checkbox("Remove the apostrophe before formulas (--unescapeFormulas)", "unescapeFormulas"), checkbox("Accept mongosh notation (--legacy)", "legacy"),
+    checkbox("Merge unedited cells too (--overwrite)", "overwrite"), checkbox("Accept mongosh notation (--legacy)", "legacy"),
   ];
 }
 
@@ -47,8 +55,8 @@ export function importFile(file, target, done) {
   const form = openDialog({
     title: `Import ${file.name} (${bytes(file.size)})`, action: "Import",
     content: [
-      h("div", {class: "fields"}, input("Database", "db", {value: target.db || "test", required: true}),
-        input("Collection", "collection", {value: target.collection || file.name.split(".")[0], required: true})),
+      h("div", {class: "fields", onchange: () => check({mayConfirm: true})}, input("Database", "db", {value: target.db || "test", required: true}),
+        input("Collection", "collection", {value: target.collection || collectionName(file.name), required: true})),
       h("div", {class: "fields", onchange: () => check()}, choice("Mode (--mode)", "mode", MODES), input("Match by (--upsertFields)", "upsertFields", {placeholder: "_id", disabled: true})),
       options, types, preview,
     ],
@@ -69,11 +77,12 @@ export function importFile(file, target, done) {
     types.hidden = !columns.length;
   }
 
-  async function check() {
+  /** A click on Import ends the edit of the destination, so the check that follows must not disable the button. */
+  async function check({mayConfirm = false} = {}) {
     checking?.abort();
     checking = new AbortController();
     form.elements.upsertFields.disabled = form.elements.mode.value === "insert";
-    form.elements.confirm.disabled = true;
+    if (!mayConfirm) form.elements.confirm.disabled = true;
     preview.setAttribute("aria-busy", "true");
     if (!preview.childNodes.length) replace(preview, empty("Checking the file…"));
     try {
@@ -88,6 +97,7 @@ export function importFile(file, target, done) {
     } catch (error) {
       if (error.name === "AbortError") return;
       replace(preview, errorText(error.message));
+      form.elements.confirm.disabled = true;
       options.open = true;
     }
     preview.removeAttribute("aria-busy");

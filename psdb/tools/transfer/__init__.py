@@ -1,4 +1,4 @@
-"""Import and export of documents as JSON, delimited text and workbooks.
+"""Import and export of documents as JSON, delimited text, workbooks and Parquet.
 
 An import has two phases. `importing.reader` detects the format, checks the whole input and spools
 it as BSON; `importing.loader` then writes the documents to a collection. `exporting` is the reverse

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import argparse
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
 from pymongo.collection import Collection
-from pymongo.errors import OperationFailure
 
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_FAILED
 from psdb.cli.messages import print_error
@@ -17,16 +17,17 @@ from psdb.cli.progress import Progress
 from psdb.tools.transfer.connection import open_collection
 from psdb.tools.transfer.errors import Problem, TransferError, UsageError
 from psdb.tools.transfer.exporting.exporter import export_documents, find_documents
-from psdb.tools.transfer.exporting.output_file import open_output
+from psdb.tools.transfer.exporting.output_file import open_output, output_format
 from psdb.tools.transfer.extended_json.writer import to_json
 from psdb.tools.transfer.importing.loader import LoadResult, load
 from psdb.tools.transfer.importing.reader import CheckedInput, read_input
 from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions, split_names
-from psdb.tools.transfer.text_encoding import detect_encoding
+from psdb.tools.transfer.raw_documents import collection_uuid
+from psdb.tools.transfer.sources import collection_name
+from psdb_base.text_files import TextError, read_text_file
 
 _PREVIEW_DOCUMENTS: Final = 5
 _WARNINGS_MAX: Final = 20
-_EXPORT_SUFFIXES: Final = {".csv": "csv", ".tsv": "tsv", ".xlsx": "xlsx"}
 
 
 def run(flags: argparse.Namespace) -> int:
@@ -43,11 +44,10 @@ def _report(flags: argparse.Namespace, message: object) -> None:
 
 
 def _read_file(name: str) -> str:
-    content = Path(name).read_bytes()
     try:
-        return content.decode(detect_encoding(content))
-    except UnicodeError as error:
-        raise TransferError(f"{name} is not UTF-8 text; save it as UTF-8") from error
+        return read_text_file(name)
+    except TextError as error:
+        raise TransferError(f"{name}: {error}") from None
 
 
 def _fields(flags: argparse.Namespace) -> tuple[str, ...]:
@@ -63,19 +63,25 @@ def _fields(flags: argparse.Namespace) -> tuple[str, ...]:
 
 def _import(flags: argparse.Namespace) -> int:
     path = _input_path(flags)
-    name = flags.collection or (path.name.split(".")[0] if path else "")
+    name = flags.collection or (collection_name(path.name) if path else "")
     if not name and not flags.dry_run:
-        raise UsageError("name the collection with --collection")
+        reason = f", because {path.name} has several dots" if path and name is None else ""
+        raise UsageError(f"name the collection with -c or --collection{reason}")
     write_options = _write_options(flags)
     read_options = _read_options(flags, write_options)
     with ExitStack() as stack:
-        collection = None if flags.dry_run else stack.enter_context(open_collection(flags, name))
+        collection = (
+            None if flags.dry_run else stack.enter_context(open_collection(flags, name or ""))
+        )
         with Progress("psdb import: checking", 0, quiet=flags.quiet) as progress:
             source = path or sys.stdin.buffer
-            reading = read_input(source, read_options, on_progress=progress.update)
+            reading = read_input(
+                source, read_options, collection=collection, on_progress=progress.update
+            )
             checked = stack.enter_context(reading)
         if not flags.quiet:
-            _report_detection(flags, checked)
+            _report(flags, f"detected {checked.summary}")
+            _report_warnings(flags, checked.warnings)
         if collection is None:
             return _dry_run(flags, checked)
         result = LoadResult()
@@ -120,6 +126,9 @@ def _read_options(flags: argparse.Namespace, write_options: WriteOptions) -> Rea
         columns_have_types=flags.columnsHaveTypes,
         column_types=dict(flags.columnType),
         parse_grace=flags.parseGrace,
+        basic_types=flags.basicTypes,
+        date_order=flags.dateOrder,
+        totals=flags.totals,
         ignore_blanks=flags.ignoreBlanks,
         array_index_fields=flags.useArrayIndexFields,
         literal_names=flags.literalNames,
@@ -132,20 +141,19 @@ def _write_options(flags: argparse.Namespace) -> WriteOptions:
     keys = split_names(flags.upsertFields)
     if keys and flags.mode == "insert":
         raise UsageError("cannot use --upsertFields with --mode=insert; omit one of them")
+    if flags.overwrite and (flags.mode or ("upsert" if keys else None)) not in ("merge", "upsert"):
+        raise UsageError("--overwrite applies only to --mode merge or upsert; omit it")
     return WriteOptions(
         mode=flags.mode or ("upsert" if keys else "insert"),
         upsert_fields=keys or ("_id",),
         drop=flags.drop,
+        allow_empty=flags.allowEmpty,
+        overwrite=flags.overwrite,
         ordered=flags.stopOnError or flags.maintainInsertionOrder,
         bypass_validation=flags.bypassDocumentValidation,
         keeps_empty_timestamps=flags.type == "psdb",
         workers=flags.numInsertionWorkers,
     )
-
-
-def _report_detection(flags: argparse.Namespace, checked: CheckedInput) -> None:
-    _report(flags, f"detected {checked.summary}")
-    _report_warnings(flags, checked.warnings)
 
 
 def _report_warnings(flags: argparse.Namespace, warnings: list[Problem]) -> None:
@@ -163,7 +171,8 @@ def _dry_run(flags: argparse.Namespace, checked: CheckedInput) -> int:
     for error in checked.errors:
         _report(flags, error)
     if not flags.quiet:
-        _report(flags, "dry run: nothing was written")
+        unseen = ", and the collection was not read, whose types would come first"
+        _report(flags, f"dry run: nothing was written{unseen if checked.columns else ''}")
     return EXIT_FAILED if checked.errors else 0
 
 
@@ -195,20 +204,21 @@ def _export(flags: argparse.Namespace) -> int:
     options = _export_options(flags)
     with open_collection(flags, flags.collection) as collection:
         documents = find_documents(collection, options)
-        missing = f"collection '{collection.full_name}' does not exist; check --db and --collection"
-        if flags.assertExists and not _exists(collection):
-            raise TransferError(missing)
+        if not (flags.allowEmpty or _exists(collection)):
+            raise TransferError(
+                f"collection '{collection.full_name}' does not exist; check --db and --collection, "
+                "or add --allowEmpty"
+            )
+        if options.format == "xlsx" and options.pipeline is None:
+            options = replace(options, uuid=collection_uuid(collection))
         quiet = flags.quiet or not flags.out
-        is_partial = options.query or options.skip or options.limit
+        is_partial = options.query or options.pipeline or options.skip or options.limit
         total = 0 if quiet or is_partial else collection.estimated_document_count()
         with (
-            open_output(flags.out) as out,
+            open_output(flags.out, is_binary=options.format in ("parquet", "xlsx")) as out,
             Progress("psdb export", total, "documents", quiet=quiet) as progress,
         ):
             result = export_documents(progress.over(documents), out, options)
-        with suppress(OperationFailure):  # the user may be allowed only to read the collection
-            if not (result.count or flags.quiet or _exists(collection)):
-                _report(flags, f"warning: {missing}")
     if not flags.quiet:
         for warning in result.warnings:
             _report(flags, f"warning: {warning}")
@@ -217,37 +227,43 @@ def _export(flags: argparse.Namespace) -> int:
 
 
 def _exists(collection: Collection[Any]) -> bool:
-    return bool(collection.database.list_collection_names(filter={"name": collection.name}))
+    # These options need no privilege beyond reading the collection.
+    names = collection.database.list_collections(
+        filter={"name": collection.name}, nameOnly=True, authorizedCollections=True
+    )
+    return any(names) or collection.find_one({}, {"_id": 1}) is not None
 
 
 def _export_options(flags: argparse.Namespace) -> ExportOptions:
-    fields = _fields(flags)
-    suffix = Path((flags.out or "").lower().removesuffix(".gz")).suffix
-    if flags.type is None and suffix in (".ods", ".xls"):
-        raise UsageError(f"cannot write {suffix} files; use the extension .xlsx")
-    output_format: Any = flags.type or _EXPORT_SUFFIXES.get(suffix, "json")
+    fields, kind = _fields(flags), output_format(flags.out or "", flags.type)
     if flags.type == "csv" and not fields:
         raise TransferError(
             "CSV mode requires a field list: give --fields, or omit --type and name the output "
             "file *.csv to export all fields"
         )
     has_json_flags = flags.jsonArray or flags.pretty or flags.jsonFormat == "canonical"
-    if flags.type is None and output_format != "json" and has_json_flags:
-        raise UsageError(f"the JSON flags do not apply to a {suffix} file; add --type json")
-    if flags.escapeFormulas and output_format not in ("csv", "tsv"):
-        raise UsageError("--escapeFormulas applies only to CSV and TSV; omit it")
-    if output_format == "xlsx" and not flags.out and sys.stdout.isatty():
-        raise UsageError("a workbook cannot be written to a terminal; name a file with --out")
+    if kind != "json" and has_json_flags and (flags.type is None or kind == "parquet"):
+        raise UsageError(f"the JSON flags do not apply to {kind}; omit them, or export to .json")
+    if flags.escapeFormulas is not None and kind not in ("csv", "tsv"):
+        raise UsageError("--escapeFormulas and its opposite apply only to CSV and TSV; omit it")
+    if kind == "parquet" and flags.noHeaderLine:
+        raise UsageError("--noHeaderLine does not apply to Parquet; omit it")
+    if kind in ("parquet", "xlsx") and not flags.out and sys.stdout.isatty():
+        raise UsageError(f"{kind} cannot be written to a terminal; name a file with --out")
+    for name in ("query", "queryFile", "sort", "skip", "limit", "forceTableScan"):
+        if flags.pipeline is not None and getattr(flags, name):
+            raise UsageError(f"incompatible options: --pipeline and --{name}; add a stage instead")
     if flags.query and flags.queryFile:
         raise TransferError("incompatible options: --query and --queryFile; give only one")
     return ExportOptions(
         query=_read_file(flags.queryFile) if flags.queryFile else flags.query,
+        pipeline=flags.pipeline,
         sort=flags.sort,
         skip=flags.skip,
         limit=flags.limit,
         force_table_scan=flags.forceTableScan,
         fields=fields,
-        format=output_format,
+        format=kind,
         canonical=flags.jsonFormat == "canonical",
         json_array=flags.jsonArray,
         pretty=flags.pretty,

@@ -21,6 +21,11 @@ class TransferError(ValueError):
 
     def __init__(self, message: str, line: int | None = None) -> None:
         super().__init__(str(Problem(line, message)))
+        self.cause = message
+
+
+class ConflictError(TransferError):
+    """A merge would damage a stored value. Unlike a rejected row, this stops the import."""
 
 
 class UsageError(TransferError):

@@ -29,15 +29,21 @@ class ReadOptions:
     """Require a header. A table has one anyway unless `fields` is given."""
     fields: Sequence[str] = ()
     columns_have_types: bool = False
-    columns_may_have_types: bool = False
+    is_seed: bool = False
+    """No flag can settle a doubt, so a doubtful column stays text. A heading may have a type."""
     column_types: Mapping[str, str] = field(default_factory=dict)
     """Types such as `string` or `date(2006-01-02)` by column name; `*` stands for all others."""
     parse_grace: Literal["autoCast", "skipField", "skipRow", "stop"] = "stop"
+    basic_types: bool = False
+    """Infer no dates, nulls or decimals, and use the collection's types only in a merge."""
+    date_order: Literal["dmy", "mdy"] | None = None
+    totals: Literal["keep", "skip", "stop"] = "stop"
     ignore_blanks: bool = False
     array_index_fields: bool = False
     literal_names: bool = False
     """Take each heading for the name of a top-level field, exactly as it is written."""
-    unescape_formulas: bool = False
+    unescape_formulas: bool | None = None
+    """Reverses the export with the same `escape_formulas`."""
     keep_cells: bool = False
     """Keep a table's cells, which the modes other than `insert` compare with stored values."""
 
@@ -49,6 +55,10 @@ class WriteOptions:
     mode: Literal["delete", "insert", "merge", "upsert"] = "insert"
     upsert_fields: Sequence[str] = ("_id",)
     drop: bool = False
+    allow_empty: bool = False
+    """Drop the collection even if the input has no documents."""
+    overwrite: bool = False
+    """Merge an exported workbook like any other table, without regard to later changes."""
     ordered: bool = False
     """Write in input order and stop at the first failure."""
     bypass_validation: bool = False
@@ -63,6 +73,7 @@ class ExportOptions:
     """Which documents to export, and in which format."""
 
     query: str | None = None
+    pipeline: str | None = None
     sort: str | None = None
     skip: int = 0
     limit: int = 0
@@ -70,12 +81,15 @@ class ExportOptions:
     fields: Sequence[str] = ()
     """Dotted paths. If empty, a table gets a column for every field of the result."""
 
-    format: Literal["csv", "json", "tsv", "xlsx"] = "json"
+    format: Literal["csv", "json", "parquet", "tsv", "xlsx"] = "json"
     canonical: bool = False
     json_array: bool = False
     pretty: bool = False
     header_line: bool = True
-    escape_formulas: bool = False
+    escape_formulas: bool | None = None
+    """True escapes all that a spreadsheet evaluates, and None only what can call something."""
+    uuid: str | None = None
+    """The UUID of the collection, with which a workbook records its cells for a later merge."""
 
 
 def split_names(text: str | None) -> tuple[str, ...]:

@@ -1,41 +1,71 @@
-"""Turns a path or a stream into a seekable file, and decompresses it if necessary."""
+"""Turns a path or a stream into a seekable file, which is decompressed, and read as text."""
 
 from __future__ import annotations
 
 import bz2
 import gzip
+import io
 import lzma
 import zipfile
 import zlib
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path, PurePath
-from typing import IO, Any, BinaryIO, Final, NamedTuple
+from typing import IO, Any, BinaryIO, Final, NamedTuple, TextIO
 
 import bson
 
-from psdb.tools.transfer.errors import TransferError
+from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.spool import temporary_file
+from psdb_base import libraries
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
+from psdb_base.text_files import encoding_label
+
+
+class _ZstandardReader(io.BufferedIOBase):
+    """The library's own reader takes a truncated file for a complete one."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file, self._frame = file, libraries.zstandard.ZstdDecompressor().decompressobj()
+
+    def read(self, _size: int | None = -1) -> bytes:
+        # 1 KiB expands to at most 32 MiB.
+        while data := self._frame.unused_data or self._file.read(1024):
+            if self._frame.eof:
+                self._frame = libraries.zstandard.ZstdDecompressor().decompressobj()
+            try:
+                if chunk := self._frame.decompress(data):
+                    return chunk
+            except libraries.zstandard.ZstdError as error:
+                raise OSError(str(error)) from error
+        if not self._frame.eof:
+            raise EOFError("it ends too early")
+        return b""
+
 
 ZIP_SIGNATURE: Final = b"PK\x03\x04"
 ARCHIVE_ERRORS: Final = (EOFError, RuntimeError, lzma.LZMAError, zipfile.BadZipFile, zlib.error)
 """Raised for damaged data. `zipfile` raises RuntimeError for encryption and unknown methods."""
+
+TEXT_FORMATS: Final = {
+    ".csv": "csv",
+    ".json": "json",
+    ".jsonl": "json",
+    ".ndjson": "json",
+    ".tab": "tsv",
+    ".tsv": "tsv",
+}
 
 _CHUNK_BYTES: Final = 256 * 1024
 _COMPRESSIONS: Final[dict[str, tuple[bytes, Callable[[BinaryIO], Any]]]] = {
     "gzip": (b"\x1f\x8b", gzip.open),
     "bzip2": (b"BZh", bz2.open),
     "xz": (b"\xfd7zXZ\0", lzma.open),
+    "Zstandard": (b"\x28\xb5\x2f\xfd", _ZstandardReader),
 }
-_COMPRESSION_SUFFIXES: Final = (".bz2", ".gz", ".xz", ".zip")
+_COMPRESSION_SUFFIXES: Final = (".bz2", ".gz", ".xz", ".zip", ".zst")
 _WORKBOOK_MEMBERS: Final = frozenset({"[Content_Types].xml", "mimetype"})
-_UNSUPPORTED: Final = {
-    b"%PDF-": "a PDF document",
-    b"PAR1\x15": "a Parquet file",
-    b"SQLite format 3\0": "an SQLite database",
-    b"\x28\xb5\x2f\xfd": "compressed with Zstandard",
-}
+_UNSUPPORTED: Final = {b"%PDF-": "a PDF document", b"SQLite format 3\0": "an SQLite database"}
 _DUMP_ARCHIVE: Final = b"\x6d\xe2\x99\x81"
 
 
@@ -94,12 +124,40 @@ def uncompressed_name(name: str) -> PurePath:
     return PurePath(path.stem) if path.suffix.lower() in _COMPRESSION_SUFFIXES else path
 
 
+def collection_name(file_name: str) -> str | None:
+    """Return the collection that a file stands for, unless a further dot leaves it in doubt."""
+    name, *extensions = uncompressed_name(file_name).name.split(".")
+    is_clear = len(extensions) < 2 and all(text[:1].isalpha() for text in extensions)
+    return name if is_clear else None
+
+
 def first_bytes(file: BinaryIO, count: int = 16) -> bytes:
     """Return the start of a file and rewind it."""
     file.seek(0)
     start = file.read(count)
     file.seek(0)
     return start
+
+
+@contextmanager
+def read_text(file: BinaryIO, encoding: str, newline: str | None = "") -> Iterator[TextIO]:
+    """Read a file as text from its start, and leave it open. Invalid bytes raise TransferError."""
+    file.seek(0)
+    text = io.TextIOWrapper(file, "utf-8-sig" if encoding == "utf-8" else encoding, newline=newline)
+    try:
+        yield text
+    except UnicodeError as error:
+        remedy = "check that it is complete, or give its encoding with --encoding"
+        if isinstance(error, UnicodeDecodeError) and encoding.startswith("utf-8"):
+            before = error.object[max(0, error.start - 15) : error.start].rpartition(b"\n")[2]
+            after = error.object[error.start : error.start + 15].splitlines()[0]
+            context = excerpt((before + after).decode("cp1252", "replace"))
+            remedy = f"give its encoding, for example --encoding cp1252 if {context} looks right"
+        cause = f"the input is not valid {encoding_label(encoding)} text"
+        raise TransferError(f"{cause}; {remedy}") from error
+    finally:
+        with suppress(ValueError):  # an abandoned generator may outlive the file
+            text.detach()
 
 
 def _spool(stack: ExitStack, stream: IO[bytes], size_limit: int | None) -> BinaryIO:

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-import struct
 import tempfile
-from collections.abc import Iterator
-from typing import BinaryIO, Final, Self
+from collections.abc import Callable, Iterable, Iterator
+from typing import BinaryIO, Final, Generic, Self, TypeVar
 
-_RECORD_HEADER: Final = struct.Struct("<QQ")
+from msgspec import msgpack
+
+T = TypeVar("T")
+
+_BLOCK_ITEMS: Final = 1000
+_BLOCK_BYTES: Final = 1024 * 1024
+_SIZE_BYTES: Final = 8
 
 
 def temporary_file() -> BinaryIO:
@@ -15,27 +20,43 @@ def temporary_file() -> BinaryIO:
     return tempfile.TemporaryFile()
 
 
-class DocumentSpool:
-    """BSON documents with their line numbers. All appends must precede the first iteration."""
+def in_blocks(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
+    """Group items into lists of bounded length and size."""
+    block, size = [], 0
+    for item in items:
+        block.append(item)
+        size += size_of(item)
+        if len(block) == _BLOCK_ITEMS or size > _BLOCK_BYTES:
+            yield block
+            block, size = [], 0
+    if block:
+        yield block
 
-    def __init__(self) -> None:
-        self._file = temporary_file()
+
+class Spool(Generic[T]):
+    """Lists of values that MessagePack can hold. All appends must precede the first iteration."""
+
+    def __init__(self, file: BinaryIO | None = None) -> None:
+        self.file = file or temporary_file()
         self.count = 0
 
-    def append(self, line: int, raw: bytes) -> None:
-        self._file.write(_RECORD_HEADER.pack(line, len(raw)) + raw)
-        self.count += 1
+    def append(self, block: list[T]) -> None:
+        data = msgpack.encode(block)
+        self.file.write(len(data).to_bytes(_SIZE_BYTES) + data)
+        self.count += len(block)
 
-    def __iter__(self) -> Iterator[tuple[int, bytes]]:
-        offset = 0
-        for _ in range(self.count):
-            self._file.seek(offset)  # another iterator may have moved the file position
-            line, size = _RECORD_HEADER.unpack(self._file.read(_RECORD_HEADER.size))
-            offset += _RECORD_HEADER.size + size
-            yield line, self._file.read(size)
+    def blocks(self) -> Iterator[list[T]]:
+        offset = self.file.seek(0)
+        while size := int.from_bytes(self.file.read(_SIZE_BYTES)):
+            yield msgpack.decode(self.file.read(size))
+            offset += _SIZE_BYTES + size
+            self.file.seek(offset)  # another iterator may have moved the file position
+
+    def __iter__(self) -> Iterator[T]:
+        return (item for block in self.blocks() for item in block)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_exception: object) -> None:
-        self._file.close()
+        self.file.close()

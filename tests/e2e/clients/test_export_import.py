@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import gzip
 import json
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -147,7 +148,7 @@ def test_bad_input_is_reported(server: Server, things: Any) -> None:
 
 def test_a_file_by_its_name_alone(server: Server, tmp_path: Path) -> None:
     """The format, header and collection are inferred from the file name."""
-    file = tmp_path / "named sales.2026.CSV"
+    file = tmp_path / "named sales.CSV"
     file.write_text("city,n\nBern,1\nOslo,2\n", encoding="utf-8")
     assert psdb(server, "import", str(file)).returncode == 0
     with MongoClient(server.uri) as client:
@@ -254,10 +255,70 @@ def test_a_failed_export_leaves_the_file_intact(
     assert (list(tmp_path.iterdir()), out.stat().st_mode & 0o777) == ([out], 0o600)
 
 
-def test_an_export_warns_of_a_missing_collection(server: Server, things: Any) -> None:
-    done = psdb(server, "export", "-c", "thigns")
-    assert (done.returncode, "thigns' does not exist" in done.stderr) == (0, True)
-    assert "warning" not in psdb(server, "export", "-c", "things", "-q", '{"a": -1}').stderr
+def test_a_missing_collection_fails_the_export(server: Server, things: Any, tmp_path: Path) -> None:
+    out = tmp_path / "kept.json"
+    out.write_text("old")
+    done = psdb(server, "export", "-c", "thigns", "-o", str(out))
+    assert (done.returncode, "thigns' does not exist" in done.stderr) == (1, True)
+    assert out.read_text() == "old"
+    things.database.create_collection("view", viewOn="things", pipeline=[{"$match": {"a": -1}}])
+    for flags in (["-c", "view"], ["-c", "thigns", "--allowEmpty"]):
+        assert psdb(server, "export", *flags).returncode == 0
+
+
+@pytest.mark.parametrize("name", ["things.2025.json", "things.2025", "things.old.csv.gz"])
+def test_a_file_name_with_further_dots_needs_a_collection(server, things, tmp_path, name) -> None:
+    (tmp_path / name).write_text('{"a": 1}')
+    done = psdb(server, "import", "--drop", str(tmp_path / name))
+    assert (done.returncode, things.count_documents({})) == (2, 9)
+    assert "--collection" in done.stderr
+
+
+@pytest.mark.parametrize("text", ["", "\n", "[]", "a,b\n"])
+def test_an_empty_input_drops_nothing(server: Server, things: Any, text: str) -> None:
+    flags = ["-c", "things", "--drop", *["--headerline"] * ("," in text)]
+    done = psdb(server, "import", *flags, stdin=text)
+    assert (done.returncode, things.count_documents({})) == (1, 9)
+    assert psdb(server, "import", *flags, "--allowEmpty", stdin=text).returncode == 0
+    assert things.count_documents({}) == 0
+
+
+@pytest.mark.parametrize(("name", "start"), [
+    ("out.json.bz2", b"BZh"), ("out.csv.xz", b"\xfd7zXZ"), ("out.zst", b"\x28\xb5\x2f\xfd"),
+    ("out.csv.zip", b"PK"), ("out.xlsx.gz", b"\x1f\x8b"),
+])  # fmt: skip
+def test_the_extension_selects_the_compression(server, things, tmp_path, name, start) -> None:
+    out = tmp_path / name
+    assert psdb(server, "export", "-c", "things", "-o", str(out)).returncode == 0
+    assert out.read_bytes().startswith(start)
+    assert psdb(server, "import", str(out)).returncode == 0
+    assert list(things.database.out.find()) == list(things.find())
+
+
+@pytest.mark.parametrize(
+    "name", ["x.bson", "x.xml.gz", "x.tar.gz", "x.parquet --type json", "x.csv --type json"]
+)
+def test_the_extension_of_another_format_is_refused(server, things, tmp_path, name) -> None:
+    name, *flags = name.split()
+    done = psdb(server, "export", "-c", "things", "-o", str(tmp_path / name), *flags)
+    assert (done.returncode, list(tmp_path.iterdir())) == (2, [])
+
+
+def test_parquet_names_its_extra(server, things, tmp_path, monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "pyarrow", None)
+    done = psdb(server, "export", "-c", "things", "-o", str(tmp_path / "out.parquet"))
+    assert (done.returncode, list(tmp_path.iterdir())) == (1, [])
+    assert "pip install 'psdb-server[parquet]'" in done.stderr
+
+
+def test_the_results_of_a_pipeline(server: Server, things: Any) -> None:
+    stages = '{$group: {_id: "$a", n: {$sum: "$b.c"}}}, {$sort: {_id: -1}}'
+    flags = ["-c", "things", "--pipeline"]
+    done = psdb(server, "export", *flags, f"[{stages}]", "--type", "csv", "-f", "n,_id")
+    assert done.stdout == "n,_id\n15,2\n12,1\n9,0\n"
+    for wrong in (['[{$out: "x"}]'], ['[{"$merge": "x"}]'], ["{}"], ["["], ["[]", "-q", "{}"]):
+        assert psdb(server, "export", *flags, *wrong).returncode == 2
+    assert things.database.list_collection_names() == ["things"]
 
 
 def test_array_elements_as_columns(server: Server, things: Any, tmp_path: Path) -> None:

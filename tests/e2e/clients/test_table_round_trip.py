@@ -18,18 +18,20 @@ from python_calamine import CalamineWorkbook
 from xlsxwriter import Workbook
 
 from e2e.cluster.up import Cluster
+from psdb.tools.transfer import spool
 from psdb.tools.transfer.cells.forms import format_cell, is_cell_of, worksheet_cell
+from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.importing.loader import LoadResult, load
 from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ReadOptions, WriteOptions
-from psdb.tools.transfer.raw_documents import encode_document
+from psdb.tools.transfer.raw_documents import collection_uuid, encode_document
 from psdb_base.documents import order
 from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
 from psdb_base.encoding import bson_codec
 from support.export_kit import psdb
 from support.servers import Server
 from support.slices import examples
-from support.transfer_kit import export, same_bson
+from support.transfer_kit import export, same_bson, xls
 
 FORMATS = ("csv", "tsv", "xlsx")
 ID = ObjectId("65a000000000000000000001")
@@ -106,7 +108,7 @@ def merge(
     stream = io.BytesIO(data.encode() if isinstance(data, str) else data)
     result = LoadResult()
     with read_input(
-        stream, ReadOptions(keep_cells=True, **dict(read)), name=f"t.{kind}"
+        stream, ReadOptions(keep_cells=True, **dict(read)), collection=things, name=f"t.{kind}"
     ) as checked:
         load(things, checked, WriteOptions(**{"mode": "merge", **write}), result)
     assert not result.errors
@@ -122,24 +124,26 @@ def edit(data: bytes, kind: str, row: int, column: str, value: Any) -> bytes:
         text = io.StringIO(newline="")
         csv.writer(text, delimiter=delimiter, quoting=csv.QUOTE_ALL).writerows(rows)
         return text.getvalue().encode()
-    rows = CalamineWorkbook.from_filelike(io.BytesIO(data)).get_sheet_by_index(0).to_python()
+    book = CalamineWorkbook.from_filelike(io.BytesIO(data))
+    rows, *hidden = (book.get_sheet_by_name(name).to_python() for name in book.sheet_names)
     rows[row + 1][rows[0].index(column)] = worksheet_cell(value)
     out = io.BytesIO()
     options = {"strings_to_formulas": False, "default_date_format": "yyyy-mm-dd", "in_memory": True}
-    with Workbook(out, options) as workbook:
-        sheet = workbook.add_worksheet()
-        for number, cells in enumerate(rows):
-            sheet.write_row(number, 0, cells)
+    with Workbook(out, options | {"remove_timezone": True}) as workbook:
+        for name, content in zip(book.sheet_names, [rows, *hidden], strict=True):
+            sheet = workbook.add_worksheet(name)
+            for number, cells in enumerate(content):
+                sheet.write_row(number, 0, cells)
     return out.getvalue()
 
 
-@pytest.mark.sweep("xlsx")
+@pytest.mark.sweep("csv")
 @pytest.mark.parametrize("kind", FORMATS)
 @PROPERTY
-@given(COLLECTIONS, st.sampled_from(["merge", "upsert"]), st.booleans())
+@given(COLLECTIONS, st.sampled_from(["merge", "upsert"]), st.sampled_from([None, True, False]))
 def test_an_unedited_export_changes_nothing(things, kind, documents, mode, escape) -> None:
     store(things, documents)
-    data = export(documents, format=kind, escape_formulas=escape and kind != "xlsx")
+    data = export(documents, format=kind, escape_formulas=escape, uuid=collection_uuid(things))
     result = merge(things, data, kind, mode=mode)
     assert same_bson(stored(things), documents)
     assert (result.written, result.warnings) == (result.unchanged, [])
@@ -189,10 +193,134 @@ def test_the_commands_keep_every_document(server, things, tmp_path, kind, flags)
 def test_a_csv_file_as_a_spreadsheet_saves_it(things) -> None:
     first = {"_id": "1", "price": Decimal128("19.90"), "n": 1.0, "ok": True, "zip": "02134"}
     store(things, [first, {**first, "_id": "2"}])
-    result = merge(things, "_id;price;n;ok;zip\n1;19,9;1;TRUE;02134\n2;20,5;3;FALSE;2134\n")
-    edited = {"_id": "2", "price": Decimal128("20.5"), "n": 3.0, "ok": False, "zip": "2134"}
+    merge(things, "_id;price;n;ok;zip\n1;19,9;1;TRUE;02134\n2;20,5;3;FALSE;02135\n")
+    edited = {"_id": "2", "price": Decimal128("20.5"), "n": 3.0, "ok": False, "zip": "02135"}
     assert same_bson(stored(things), [first, edited])
-    assert "line 3: '2134' in column 'zip' replaces '02134'" in str(*result.warnings)
+
+
+@pytest.mark.parametrize(("old", "cell", "cause"), [
+    ("02134", "2134", "lost digits of '02134'"), ("4111111111111111", "4.11111E+15", "lost digits"),
+    (Int64(4111111111111111), "4.11111E+15", "lost digits"), ("+4915112", "4915112", "lost digits"),
+    ("4111111111111119", "4111111111111110", "lost digits"), (20, "#DIV/0!", "is an error"),
+    ("lamp", "#N/A", "is an error"),
+])  # fmt: skip
+def test_a_damaged_cell_stops_a_merge_before_any_write(things, monkeypatch, old, cell, cause):
+    monkeypatch.setattr(spool, "_BLOCK_ITEMS", 1)
+    documents = [{"_id": 1, "n": 1, "v": old}, {"_id": 2, "n": 2, "v": old}]
+    store(things, documents)
+    table = f"_id,n,v\n1,5,{format_cell(old)}\n2,2,{cell}\n"
+    with pytest.raises(TransferError, match=f"line 3: .* in column 'v' .*{cause}"):
+        merge(things, table)
+    assert same_bson(stored(things), documents)
+    if cell.startswith("#"):
+        merge(things, table, read={"parse_grace": "skipField"})
+        assert stored(things) == [{**documents[0], "n": 5}, documents[1]]
+    else:
+        merge(things, table, read={"column_types": {"v": "string"}})
+        assert stored(things)[1]["v"] == cell
+
+
+def test_a_key_that_has_lost_its_zeros(things) -> None:
+    store(things, [{"_id": "02134", "n": 1}])
+    with pytest.raises(TransferError, match="'2134' in column '_id' has lost digits of '02134'"):
+        merge(things, "_id,n\n2134,2\n")
+    merge(things, "_id,n\n2134,2\n", mode="delete")
+    assert stored(things) == [{"_id": "02134", "n": 1}]
+
+
+def test_placeholders_in_a_merge(things) -> None:
+    store(things, [{"_id": 1, "n": 5}, {"_id": 2, "n": ""}, {"_id": 3}, {"_id": 4, "n": 1}])
+    with pytest.raises(TransferError, match="line 3: the key '_id' has no value, but 'NA'"):
+        merge(things, "_id,n\n1,6\nNA,7\n")
+    merge(things, "_id,n\n1,\n2,\n3,\n4,NA\n")
+    assert [one.get("n", "none") for one in stored(things)] == [None, "", "none", None]
+
+
+@pytest.mark.parametrize("options", [{}, {"column_types": {"k": "int32"}}])
+def test_a_placeholder_does_not_match_a_document_without_a_key(things, options) -> None:
+    documents = [{"_id": 1, "k": None, "n": 7}, {"_id": 2, "n": 8}, {"_id": 3, "k": 1, "n": 9}]
+    store(things, documents)
+    with pytest.raises(TransferError, match="line 2: the key 'k' has no value, but 'NA'"):
+        merge(things, "k,n\nNA,0\n1,0\n", read=options, upsert_fields=["k"])
+    merge(things, "k,n\nNA,0\n1,0\n", read=options, upsert_fields=["k"], mode="delete")
+    assert stored(things) == documents[:2]
+
+
+def test_a_merge_of_xls_tells_an_error_from_a_blank_cell(things) -> None:
+    store(things, [{"_id": 1, "n": 20}])
+    cells = {(0, 0): "_id", (0, 1): "n", (1, 0): 1}
+    with pytest.raises(TransferError, match="'#DIV/0!' in column 'n' is an error"):
+        merge(things, xls(cells | {(1, 1): "#DIV/0!"}), "xls")
+    merge(things, xls(cells), "xls")
+    assert stored(things) == [{"_id": 1, "n": None}]
+
+
+def test_an_upsert_removes_the_column_that_was_deleted_from_a_workbook(things) -> None:
+    store(things, documents := [{"_id": 1, "a": 1, "b": 2}])
+    data = export(documents, format="xlsx", uuid=collection_uuid(things))
+    merge(
+        things, edit(edit(data, "xlsx", 0, "b", None), "xlsx", -1, "b", None), "xlsx", mode="upsert"
+    )
+    assert stored(things) == [{"_id": 1, "a": 1}]
+
+
+def test_a_workbook_writes_only_its_edited_cells(server, things, tmp_path) -> None:
+    store(things, [{"_id": n, "price": 10 * n, "item": f"secret{n}"} for n in (1, 2, 3)])
+    file = tmp_path / "things.xlsx"
+    psdb(server, "export", "-c", "things", "-o", str(file))
+    exported = file.read_bytes()
+    record = CalamineWorkbook.from_filelike(io.BytesIO(exported)).get_sheet_by_index(1)
+    assert "secret" not in str(record.to_python())
+    things.update_one({"_id": 1}, {"$set": {"price": 11}})
+    things.update_one({"_id": 3}, {"$set": {"added": True}})
+    things.delete_one({"_id": 2})
+    changed = stored(things)
+    for mode in ("merge", "upsert"):
+        assert merge(things, exported, "xlsx", mode=mode).unchanged == 3
+    for row, cause in ((0, "changed it to '11' since the export"), (1, "has been deleted")):
+        with pytest.raises(TransferError, match=f"line {row + 2}: .*{cause}.* --overwrite"):
+            merge(
+                things, edit(edit(exported, "xlsx", 2, "price", 0), "xlsx", row, "price", 5), "xlsx"
+            )
+    assert stored(things) == changed
+    for _ in range(2):
+        merge(things, edit(exported, "xlsx", 0, "item", "lamp"), "xlsx")
+        assert stored(things) == [{"_id": 1, "price": 11, "item": "lamp"}, changed[1]]
+    assert merge(things.database.other, exported, "xlsx").unchanged == 0
+    assert psdb(server, "import", str(file), "--mode", "merge", "--overwrite").returncode == 0
+    assert sorted(one["price"] for one in stored(things)) == [10, 20, 30]
+
+
+def test_a_workbook_without_ids_is_merged_by_its_key(server, things, tmp_path) -> None:
+    store(things, [{"sku": sku, "n": 1} for sku in "abc"])
+    file = tmp_path / "things.xlsx"
+    psdb(server, "export", "-c", "things", "-o", str(file), "-f", "sku,n")
+    things.update_one({"sku": "a"}, {"$set": {"n": 2}})
+    things.delete_one({"sku": "b"})
+    merge(things, edit(file.read_bytes(), "xlsx", 2, "n", 9), "xlsx", upsert_fields=["sku"])
+    assert [(one["sku"], one["n"]) for one in stored(things)] == [("a", 2), ("c", 9)]
+
+
+@pytest.mark.parametrize("flags", [[], ["--drop"], ["--mode", "upsert"]])
+def test_the_types_of_the_collection_come_first(server, things, flags) -> None:
+    first = {"_id": 1, "at": DAY, "price": Decimal128("1.50"), "zip": "02134", "n": 1, "x": 0.5}
+    store(things, [first | {"ok": True, "code": "a"}])
+    table = "_id,at,price,zip,n,x,ok,code\n2,31.01.2026 12:00,19.90,80202,2.5,3,false,2024-01-31\n"
+    assert psdb(server, "import", "-c", "things", *flags, stdin=table).returncode == 0
+    second = {"_id": 2, "at": DAY, "price": Decimal128("19.90"), "zip": "80202", "n": 2.5, "x": 3.0}
+    assert same_bson(stored(things)[-1:], [second | {"ok": False, "code": "2024-01-31"}])
+
+
+@pytest.mark.parametrize("cell", ["02134", "unknown", '"1,234"'])
+def test_a_cell_that_is_not_of_the_stored_type_stops_an_insert(server, things, cell) -> None:
+    store(things, [{"_id": 1, "zip": 80202}])
+    flags, table = ["-c", "things", "--drop"], f"_id,zip\n2,10115\n3,{cell}\n"
+    done = psdb(server, "import", *flags, stdin=table)
+    assert (done.returncode, stored(things)) == (1, [{"_id": 1, "zip": 80202}])
+    assert "line 3: " in done.stderr
+    assert "add --columnType zip=string" in done.stderr
+    psdb(server, "import", *flags, "--columnType", "zip=string", stdin=table)
+    assert things.distinct("zip") == sorted(["10115", cell.strip('"')])
 
 
 def test_new_rows_get_the_types_of_the_collection(things) -> None:
@@ -203,10 +331,23 @@ def test_new_rows_get_the_types_of_the_collection(things) -> None:
     assert same_bson(added, [{"at": DAY, "zip": "80202", "n": Int64(2)}] * 2)
 
 
-def test_a_change_of_type_is_reported_unless_it_is_declared(things) -> None:
-    store(things, [{"_id": 1, "at": DAY, "zip": 10115}])
-    result = merge(things, "_id,at,zip\n1,soon,10115\n", read={"column_types": {"zip": "string"}})
-    assert stored(things) == [{"_id": 1, "at": "soon", "zip": "10115"}]
+@pytest.mark.parametrize(("old", "cell"), [(DAY, "soon"), (DAY, "45322"), (20, "$21"), (True, "x")])
+@pytest.mark.parametrize("key", [1, 2], ids=["stored row", "new row"])
+def test_a_cell_that_is_not_of_the_stored_type_stops_a_merge(things, old, cell, key) -> None:
+    store(things, [{"_id": 1, "v": old}])
+    with pytest.raises(TransferError, match=r"line 2: .* not of the stored type.* --parseGrace"):
+        merge(things, f"_id,v\n{key},{cell}\n")
+    assert stored(things) == [{"_id": 1, "v": old}]
+
+
+@pytest.mark.parametrize(("others", "options"), [
+    ([], {"parse_grace": "autoCast"}), ([], {"basic_types": True}), ([{"_id": 2, "at": "x"}], {}),
+])  # fmt: skip
+def test_a_change_of_type_is_reported_unless_it_is_declared(things, others, options) -> None:
+    store(things, [{"_id": 1, "at": DAY, "zip": 10115}, *others])
+    options |= {"column_types": {"zip": "string"}}
+    result = merge(things, "_id,at,zip\n1,soon,10115\n", read=options)
+    assert stored(things) == [{"_id": 1, "at": "soon", "zip": "10115"}, *others]
     assert "'soon' in column 'at' is not of the stored type, date" in str(*result.warnings)
 
 
@@ -217,6 +358,12 @@ def test_fields_without_a_column(things) -> None:
     assert stored(things) == [{"_id": 1, "a": {"x": 6, "y": DAY}, "b": 2}]
     merge(things, "_id,a.y\n1,2026-01-31T12:00:00.000Z\n", mode="upsert")
     assert stored(things) == [{"_id": 1, "a": {"y": DAY}}]
+
+
+def test_the_last_row_of_a_key_wins(things) -> None:
+    store(things, [{"_id": 1, "n": 5}, {"_id": 2, "n": 5}])
+    assert merge(things, "_id,n\n1,6\n2,5\n1,5\n").unchanged == 1
+    assert things.distinct("n") == [5]
 
 
 def test_a_blank_key_does_not_match_a_document_without_the_field(things) -> None:

@@ -3,27 +3,40 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
-from collections.abc import Iterable
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple
 
-from psdb.tools.transfer.cells.forms import unescape_formula
+from psdb.tools.transfer.cells.dates import OPEN_ORDER, parse_date
 from psdb.tools.transfer.cells.kinds import ANY_NUMBER, NUMBERS, Kind, classify, normalize_number
 from psdb.tools.transfer.doubles import is_rounded, may_be_rounded
 
+TOTAL: Final = re.compile(r"(?i)(?:\w++ )?(?:(?:sub)?total[es]?|sum|summe|gesamt\w*)\b.{0,30}$")
+_NOT_DATA: Final = re.compile(r"(?i:(?:grand |sub)?totals?|sum):?$|```")
 _VERSION_COLUMN: Final = re.compile(
     r"(?<![a-z])(?i:version|ver|release|revision|rev|section|chapter|code)s?(?![a-z])|Version"
 )
 """Only its column's name distinguishes the version 1.10 from the price 1.10."""
-_PERIOD: Final = re.compile(r"(?:19|20)\d\d\.(?:[0-4]\d|5[0-3])|[0-5]?\d\.(?:19|20)\d\d")
+_CODE_COLUMN: Final = re.compile(r"(?<![a-z])(?i:version|code|sku)s?$|(?:Version|Code)$")
+DATE_COLUMN: Final = re.compile(r"(?<![a-z])(?i:date|day)(?![a-z])|Date")
+_PERIOD: Final = re.compile(r"(?:19|20)\d\d\.(?:[0-4]\d|5[0-3])$|[0-5]?\d\.(?:19|20)\d\d$")
 """A year with a month or a week, such as `2025.10` or `10.2020`."""
-_IP_ADDRESS: Final = re.compile(r"(?:(?:25[0-5]|2[0-4]\d|1?\d?\d)(?:\.(?!$)|$)){4}")
+_IP_ADDRESS: Final = re.compile(r"(?:(?:25[0-5]|2[0-4]\d|1?\d?\d)(?:\.(?!$)|$)){4}$")
 _TYPED_TEXT: Final = re.compile(
-    r"(?P<boolean>true|false)"
-    r"|(?P<date>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z)"
-    r'|(?P<json>\[(?:[-\d"\[{tfn].*)?\]|\{(?:".*)?\})'
+    r'(?P<boolean>true|false)|(?P<json>\[(?:[-\d"\[{tfn].*)?\]|\{(?:".*)?\})'
 )
-"""The exported form of other types than strings and numbers, named by the column type."""
+"""The exported form of other types than strings, numbers and dates, named by the column type."""
+_SIGNS: Final = {"plus": re.compile(r"\s*\+"), "minus": re.compile(r"\s*[-\u2212]")}
+_TRAITS: Final[dict[Kind, dict[str, re.Pattern[str]]]] = dict.fromkeys(ANY_NUMBER, _SIGNS) | {
+    Kind.POINT: _SIGNS | {"trailing zero": re.compile(r"[^.]*+\.\d\d++(?<=0)\s*$")},
+    Kind.POINT_GROUPS: _SIGNS | {"several points": re.compile(r".*\..*\.")},
+    Kind.TEXT: {"total": TOTAL, "apostrophe": re.compile("'"), "not data": _NOT_DATA},
+    Kind.TEXT_DATE: {
+        "dotted": re.compile(r"\d+\.\d+\.\d+$"),
+        "microseconds": re.compile(r"[^:]*+:\d\d:\d\d[.,]\d{3}0*[1-9]"),
+    },
+}
 
 
 class Example(NamedTuple):
@@ -32,66 +45,66 @@ class Example(NamedTuple):
 
 
 class ColumnProfile:
-    """Statistics of one column, in constant space: a count and the first example of each kind."""
+    """Statistics of one column, in constant space: a count and the first example of each kind.
+
+    Attributes:
+        traits: The first cell with each of `_TRAITS`. The other keys are "padded", "number as
+            text", "rounded", "invalid date", "not dmy" and "not mdy" for a date that has only the
+            other order, and "either order" for one that the order changes.
+        placeholders: The different cells that stand for no value.
+    """
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.counts: Counter[Kind] = Counter()
         self.examples: dict[Kind, Example] = {}
-        self.padded: Example | None = None
-        self.plus_sign = False
-        self.minus_sign = False
-        self.trailing_zero: Example | None = None
+        self.traits: dict[str, Example] = {}
+        self.placeholders: set[str] = set()
         self.fraction_lengths: set[int] = set()
-        self.periods = 0
-        self.numbers_as_text = 0
-        self.first_number_as_text: Example | None = None
-        self.addresses = 0
-        self.several_points: Example | None = None
-        self.long_number: Example | None = None
-        """The first number that a double would round."""
-        self.escaped_formula: Example | None = None
+        self.periods = self.numbers_as_text = self.addresses = 0
         self.exported_types: Counter[str] = Counter()
 
-    def add(self, line: int, cell: Any) -> None:
-        kind = classify(cell)
-        if kind is Kind.BLANK:
-            return
-        if kind not in self.examples:
-            self.examples[kind] = Example(line, cell)
-        self.counts[kind] += 1
-        if type(cell) is not str:
-            return
-        text = cell.strip()
-        if kind in (Kind.POINT_GROUPS, Kind.FORMATTED) and text.count(".") > 1:
-            self.addresses += bool(_IP_ADDRESS.fullmatch(text))
-            if kind is Kind.POINT_GROUPS:
-                self.several_points = self.several_points or Example(line, cell)
-        if kind in ANY_NUMBER:
-            self._add_number(line, cell, text, kind)
-            return
-        if self.padded is None and text != cell:
-            self.padded = Example(line, cell)
-        if typed := _TYPED_TEXT.fullmatch(text):
-            self.exported_types[str(typed.lastgroup)] += 1
-        elif text[0] == "'" and unescape_formula(cell) != cell:
-            self.escaped_formula = self.escaped_formula or Example(line, cell)
+    def add(self, lines: Sequence[int], cells: Sequence[Any]) -> None:
+        """Add a block of the column, in which None is an absent cell. Equal cells are read once."""
+        counts = Counter(cells)
+        counts.pop(None, 0)
+        by_kind = defaultdict(list)
+        for cell in counts:
+            by_kind[classify(cell)].append(cell)
 
-    def _add_number(self, line: int, cell: str, text: str, kind: Kind) -> None:
-        self.numbers_as_text += 1
-        if self.long_number is None and may_be_rounded(text):
-            number = normalize_number(text, "." if kind in NUMBERS["."] else ",")
-            if number.count(".") < 2 and not number.lstrip("+-").isdigit() and is_rounded(number):
-                self.long_number = Example(line, cell)
-        self.first_number_as_text = self.first_number_as_text or Example(line, cell)
-        if not text[0].isdigit():
-            self.plus_sign |= text[0] == "+"
-            self.minus_sign |= text[0] in "-\u2212"
-        if kind is Kind.POINT and (fraction := text.partition(".")[2]).isdigit():
-            self.fraction_lengths.add(len(fraction))
-            self.periods += bool(_PERIOD.fullmatch(text))
-            if self.trailing_zero is None and len(fraction) > 1 and fraction[-1] == "0":
-                self.trailing_zero = Example(line, cell)
+        def note(examples: dict[Any, Example], key: str, found: Iterable[Any]) -> None:
+            if key not in examples and (cell := next(iter(found), None)) is not None:
+                examples[key] = Example(lines[cells.index(cell)], cell)
+
+        def total(found: Iterable[Any]) -> int:
+            return sum(map(counts.__getitem__, found))
+
+        self.placeholders.update(by_kind.pop(Kind.BLANK, ()), by_kind.get(Kind.MISSING, ()))
+        for kind, group in by_kind.items():
+            note(self.examples, kind, group)
+            self.counts[kind] += total(group)
+            texts = [cell for cell in group if type(cell) is str]
+            for trait, pattern in _TRAITS.get(kind, {}).items():
+                note(self.traits, trait, filter(pattern.match, texts))
+            if kind in (Kind.POINT_GROUPS, Kind.FORMATTED):
+                self.addresses += total(filter(_IP_ADDRESS.match, texts))
+            if kind is Kind.POINT:
+                self.periods += total(filter(_PERIOD.match, texts))
+                fractions = (text.strip().partition(".")[2] for text in texts)
+                self.fraction_lengths.update(map(len, filter(str.isdigit, fractions)))
+            if kind in ANY_NUMBER:
+                self.numbers_as_text += total(texts)
+                note(self.traits, "number as text", texts)
+                long = filter(may_be_rounded, texts)
+                note(self.traits, "rounded", (text for text in long if _is_rounded(text, kind)))
+            elif kind is Kind.TEXT_DATE:
+                for text in texts:
+                    if doubt := _date_trait(text):
+                        note(self.traits, doubt, [text])
+            else:
+                note(self.traits, "padded", (text for text in texts if text != text.strip()))
+                for typed in filter(None, map(_TYPED_TEXT.fullmatch, texts)):
+                    self.exported_types[str(typed.lastgroup)] += counts[typed[0]]
 
     def count(self, kinds: Iterable[Kind]) -> int:
         return sum(self.counts[kind] for kind in kinds)
@@ -100,19 +113,44 @@ class ColumnProfile:
         return min(self.examples[kind] for kind in kinds if kind in self.examples)
 
     def holds_codes(self) -> bool:
-        """Return whether the column holds identifiers, some of which look like numbers.
+        """Return whether the column holds identifiers, some of which look like numbers or dates.
 
         A plus sign marks a telephone number, unless negative numbers show that it is a sign.
         """
+        is_version = bool(_VERSION_COLUMN.search(self.name))
         return (
             Kind.CODE in self.examples
             or Kind.HEX_ID in self.examples
             or 0 < self.addresses == self.count([*ANY_NUMBER, Kind.FORMATTED])
-            or (self.plus_sign and not self.minus_sign)
-            or (self.trailing_zero is not None and bool(_VERSION_COLUMN.search(self.name)))
+            or ("plus" in self.traits and "minus" not in self.traits)
+            or ("trailing zero" in self.traits and is_version)
+            or ("dotted" in self.traits and is_version and not DATE_COLUMN.search(self.name))
+            or (Kind.TEXT_DATE in self.examples and bool(_CODE_COLUMN.search(self.name)))
         )
 
     def decimal_separators(self) -> set[str]:
         """Return the decimal separators that some cell requires."""
         kinds = self.examples.keys() & ANY_NUMBER
         return {mark for mark, other in (".,", ",.") if kinds - NUMBERS[other]}
+
+
+def _is_rounded(text: str, kind: Kind) -> bool:
+    number = normalize_number(text, "." if kind in NUMBERS["."] else ",")
+    return number.count(".") < 2 and not number.lstrip("+-").isdigit() and is_rounded(number)
+
+
+def _date_trait(text: str) -> str | None:
+    day_first = _date(text, "dmy")
+    if not OPEN_ORDER.match(text):
+        return None if day_first else "invalid date"
+    if not (month_first := _date(text, "mdy")):
+        return "not mdy" if day_first else "invalid date"
+    return "not dmy" if not day_first else "either order" if day_first != month_first else None
+
+
+def _date(text: str, order: str) -> datetime | None:
+    try:
+        date = parse_date(text, order)
+        return date.astimezone(UTC) if date.tzinfo else date
+    except (OverflowError, ValueError):  # an offset can lead beyond the years 1 to 9999
+        return None

@@ -11,87 +11,38 @@ from typing import Any, Final, NamedTuple
 from bson import Decimal128, Int64
 
 from psdb.tools.transfer.cells import forms
+from psdb.tools.transfer.cells.dates import OPEN_ORDER, parse_date
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.extended_json.values import parse_value
 
 _TYPED_HEADING: Final = re.compile(r"(.+?)\.(\w+\(.*\))", re.DOTALL)
 _TYPE: Final = re.compile(r"(\w+)(?:\((.*)\))?", re.DOTALL)
 
-# The elements of each date layout syntax, with their `strptime` directives.
-_GO: Final = {
-    "2006": "%Y",
-    "06": "%y",
-    "January": "%B",
-    "Jan": "%b",
-    "01": "%m",
-    "1": "%m",
-    "Monday": "%A",
-    "Mon": "%a",
-    "002": "%j",
-    "02": "%d",
-    "_2": "%d",
-    "2": "%d",
-    "15": "%H",
-    "03": "%I",
-    "3": "%I",
-    "04": "%M",
-    "4": "%M",
-    "05": "%S",
-    "5": "%S",
-    "PM": "%p",
-    "pm": "%p",
-    "Z07:00": "%z",
-    "Z0700": "%z",
-    "-07:00": "%z",
-    "-0700": "%z",
-    "MST": "UTC",
-    ".000": ".%f",
-    ".000000": ".%f",
-    ".999": ".%f",
-    ".999999": ".%f",
+_ELEMENTS: Final = {
+    # A `strptime` directive, and its spellings in the layouts of Go, Microsoft and Oracle.
+    "%Y": ("2006", "yyyy", "YYYY"),
+    "%y": ("06", "yy", "YY"),
+    "%B": ("January", "MMMM", "MONTH"),
+    "%b": ("Jan", "MMM", "MON"),
+    "%m": ("01 1", "MM M", "MM"),
+    "%A": ("Monday", "dddd", "DAY"),
+    "%a": ("Mon", "ddd", "DY"),
+    "%j": ("002", "", ""),
+    "%d": ("02 _2 2", "dd d", "DD"),
+    "%H": ("15", "HH H", "HH24"),
+    "%I": ("03 3", "hh h", "HH12 HH"),
+    "%M": ("04 4", "mm m", "MI"),
+    "%S": ("05 5", "ss s", "SS"),
+    "%f": ("", "fff", ""),
+    ".%f": (".000 .000000 .999 .999999", "", ""),
+    "%p": ("PM pm", "tt", "AM PM"),
+    "%z": ("Z07:00 Z0700 -07:00 -0700", "zzz", "TZH:TZM"),
+    "UTC": ("MST", "", ""),
 }
-_MICROSOFT: Final = {
-    "yyyy": "%Y",
-    "yy": "%y",
-    "MMMM": "%B",
-    "MMM": "%b",
-    "MM": "%m",
-    "M": "%m",
-    "dddd": "%A",
-    "ddd": "%a",
-    "dd": "%d",
-    "d": "%d",
-    "HH": "%H",
-    "H": "%H",
-    "hh": "%I",
-    "h": "%I",
-    "mm": "%M",
-    "m": "%M",
-    "ss": "%S",
-    "s": "%S",
-    "fff": "%f",
-    "tt": "%p",
-    "zzz": "%z",
+_LAYOUTS: Final = {
+    name: {text: directive for directive, row in _ELEMENTS.items() for text in row[index].split()}
+    for name, index in (("date", 0), ("date_go", 0), ("date_ms", 1), ("date_oracle", 2))
 }
-_ORACLE: Final = {
-    "YYYY": "%Y",
-    "YY": "%y",
-    "MONTH": "%B",
-    "MON": "%b",
-    "MM": "%m",
-    "DAY": "%A",
-    "DY": "%a",
-    "DD": "%d",
-    "HH24": "%H",
-    "HH12": "%I",
-    "HH": "%I",
-    "MI": "%M",
-    "SS": "%S",
-    "AM": "%p",
-    "PM": "%p",
-    "TZH:TZM": "%z",
-}
-_LAYOUTS: Final = {"date": _GO, "date_go": _GO, "date_ms": _MICROSOFT, "date_oracle": _ORACLE}
 
 
 class DeclaredType(NamedTuple):
@@ -104,13 +55,19 @@ class DeclaredType(NamedTuple):
     parse: Callable[[str], Any] | None
 
 
+def _parse_date(cell: str) -> datetime:
+    if OPEN_ORDER.match(cell):
+        raise ValueError(cell)
+    return parse_date(cell, "dmy")
+
+
 _PARSERS: Final[dict[str, Callable[[str], Any] | None]] = {
     "auto()": None,
     "binary(base32)": base64.b32decode,
     "binary(base64)": lambda cell: base64.b64decode(cell, validate=True),
     "binary(hex)": bytes.fromhex,
     "boolean()": forms.parse_boolean,
-    "date()": datetime.fromisoformat,
+    "date()": _parse_date,
     "decimal()": Decimal128,
     "double()": float,
     "int32()": lambda cell: forms.parse_integer(cell, 32),

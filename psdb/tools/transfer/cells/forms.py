@@ -11,7 +11,7 @@ import math
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple
 
 from bson import Binary, Code, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex
@@ -27,14 +27,20 @@ PARSE_ERRORS: Final = (ArithmeticError, LookupError, ValueError)
 NUMBER_TYPES: Final = frozenset({Decimal128, float, int, Int64})
 OBJECT_ID: Final = r"""ObjectId\(["']?[0-9a-fA-F]{24}["']?\)"""
 
+_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- its text gets a Z
 _DATES: Final = range(-62_135_596_800_000, 253_402_300_800_000)
 """The years 1 to 9999, in milliseconds since the epoch."""
 _WORKSHEET_DATES: Final = range(-2_203_891_200_000, _DATES.stop)
 """From March 1, 1900. Spreadsheets disagree about earlier dates or cannot show them."""
 _WORKSHEET_DIGITS: Final = 15
 _BINARY_SUBTYPES: Final = (*range(1, 10), 128)
-_FORMULA: Final = re.compile(r"[\t\r]|\s*[=@]|\s*[-+](?![\d.]*\Z)")
-"""What a spreadsheet evaluates, apart from a signed number or a lone dash, which are harmless."""
+_FORMULAS: Final = {
+    None: re.compile(r"'*(?:=|[-+@](?s:.*?)(?:[|!]|(?<![\w.])[\d.]*+[^\W\d][\w.]*+\s*+\())"),
+    True: re.compile(r"'*(?:[\t\r]|\s*[=@]|\s*[-+](?![\d.]*\Z))"),
+    False: re.compile("(?!)"),
+}
+"""What can call a function or a program; all that a spreadsheet evaluates, apart from a signed
+number or a lone dash; and nothing. Leading apostrophes are included, so escaping is reversible."""
 _OBJECT_ID: Final = re.compile(rf"{OBJECT_ID}|[0-9a-fA-F]{{24}}")
 _UUID: Final = re.compile(r"""(?:UUID\(["']?)?((?:[0-9a-fA-F]-?){32})(?:["']?\))?""")
 _ISO_DATE: Final = re.compile(r"\s*\d{4}-\d\d-\d\d")
@@ -117,7 +123,7 @@ class _Form(NamedTuple):
 def _format_date(value: DatetimeMS) -> str:
     if int(value) not in _DATES:
         return to_json(value)
-    return value.as_datetime().replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
+    return (_EPOCH + timedelta(0, 0, 0, int(value))).isoformat("T", "milliseconds") + "Z"
 
 
 def _format_double(value: float) -> str:
@@ -167,7 +173,7 @@ def worksheet_cell(value: Any) -> bool | datetime | float | str:
     if type(value) is bool:
         return value
     if type(value) is DatetimeMS and int(value) in _WORKSHEET_DATES:
-        return value.as_datetime().replace(tzinfo=None)
+        return value.as_datetime().replace(tzinfo=UTC)
     if type(value) is float and math.isfinite(rounded := float(f"{value:.16G}")):
         return rounded  # XlsxWriter keeps 16 digits
     if isinstance(value, int) and abs(value) < 10**_WORKSHEET_DIGITS:
@@ -178,35 +184,32 @@ def worksheet_cell(value: Any) -> bool | datetime | float | str:
     return format_cell(value)
 
 
-def is_formula(value: Any, text: str) -> bool:
-    """Return whether a spreadsheet would run the text of a value in a CSV file."""
-    return isinstance(value, str | Symbol) and _FORMULA.match(text) is not None
-
-
-def escape_formula(text: str) -> str:
-    return f"'{text}"
+def escape_formula(text: str, rule: bool | None) -> str:
+    """Keep a spreadsheet from evaluating a string. `rule` is `ExportOptions.escape_formulas`."""
+    return f"'{text}" if _FORMULAS[rule].match(text) else text
 
 
 # Reading
 
 
-def unescape_formula(cell: Any) -> Any:
+def unescape_formula(cell: Any, rule: bool | None = True) -> Any:
     """Reverse `escape_formula`. Any other cell is returned as it is."""
-    return cell[1:] if type(cell) is str and cell[:1] == "'" and _FORMULA.match(cell, 1) else cell
+    is_escaped = type(cell) is str and cell[:1] == "'" and _FORMULAS[rule].match(cell, 1)
+    return cell[1:] if is_escaped else cell
 
 
 def cell_text(cell: Any) -> str:
     """Return the text of a cell, which in a worksheet may be a number, date or boolean."""
     if type(cell) is datetime:
-        return cell.isoformat().removesuffix("T00:00:00")
-    return str(cell).lower() if type(cell) is bool else str(cell)
+        return cell.replace(tzinfo=None).isoformat().removesuffix("T00:00:00")
+    return str(cell).lower() if type(cell) is bool else "" if cell is None else str(cell)
 
 
 def is_cell_of(cell: Any, value: Any) -> bool:
     """Return whether an export writes this cell for a value, which may be `MISSING`."""
     if type(cell) is str:
         text = format_cell(value)
-        return cell == text or (is_formula(value, text) and cell == escape_formula(text))
+        return cell == text or (isinstance(value, str | Symbol) and unescape_formula(cell) == text)
     written = worksheet_cell(value)
     return bool(written == cell) and (type(written) is bool) == (type(cell) is bool)
 

@@ -1,4 +1,4 @@
-"""Column type inference: one type for each column, decided from all of its cells."""
+"""One type for each column: the declared one, that of the collection, or an inferred one."""
 
 from __future__ import annotations
 
@@ -6,29 +6,53 @@ import re
 import shlex
 from collections import Counter
 from collections.abc import Callable, Iterable
+from datetime import datetime
 from typing import Any, Final, NamedTuple
 
-from psdb.tools.transfer.cells.column_profile import ColumnProfile, Example
-from psdb.tools.transfer.cells.forms import cell_text, parse_object_id
-from psdb.tools.transfer.cells.kinds import ANY_NUMBER, NUMBERS, Kind, classify, parse_number
-from psdb.tools.transfer.errors import Problem, TransferError, excerpt
+from bson.datetime_ms import DatetimeMS
 
-_TEXT: Final = frozenset({Kind.FORMATTED, Kind.LOCAL_DATE, Kind.OBJECT_ID, Kind.TEXT})
+from psdb.tools.transfer.cells.column_profile import DATE_COLUMN, ColumnProfile, Example
+from psdb.tools.transfer.cells.dates import parse_date
+from psdb.tools.transfer.cells.declared_types import DeclaredType
+from psdb.tools.transfer.cells.forms import (
+    NUMBER_TYPES,
+    cell_text,
+    parse_object_id,
+    unescape_formula,
+)
+from psdb.tools.transfer.cells.kinds import (
+    ANY_NUMBER,
+    NUMBERS,
+    Kind,
+    classify,
+    normalize_number,
+    parse_number,
+)
+from psdb.tools.transfer.cells.stored_types import read_as
+from psdb.tools.transfer.errors import Problem, TransferError, excerpt
+from psdb.tools.transfer.options import ReadOptions
+from psdb_base.documents.values import MISSING
+from psdb_query.describe import type_name
+
+_TEXT: Final = frozenset(
+    {Kind.FORMATTED, Kind.OBJECT_ID, Kind.SHORT_DATE, Kind.TEXT, Kind.TEXT_DATE}
+)
 _GROUPED: Final = frozenset({Kind.GROUPED_COMMA, Kind.GROUPED_POINT})
 _WITH_COMMA: Final = frozenset({Kind.COMMA, Kind.COMMA_GROUPS})
-_DATE_COLUMN: Final = re.compile(r"(?<![a-z])(?i:date|day)(?![a-z])|Date")
 _SERIAL: Final = re.compile(r"[34]\d{4}")
 """A spreadsheet's day number for the years 1982 to 2036."""
-_ISO_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d(?:$|[T ]\d)")
 
 
 class ColumnType(NamedTuple):
-    """The name of a type for the summary, and the function that converts a non-empty cell."""
+    """The name of a type for the summary, and the function that converts a cell."""
 
     name: str
     convert: Callable[[Any], Any]
     decimal: str | None = None
-    """The decimal separator of a column of numbers."""
+    """The decimal separator of the column's numbers, if it is known."""
+    is_nullable: bool = False
+    """A blank cell or a placeholder is null."""
+    date_order: str = "dmy"
 
 
 class TypeInference:
@@ -36,14 +60,13 @@ class TypeInference:
 
     Args:
         delimiter: None for a worksheet, whose cells keep their own types.
-        decimal: The decimal separator, if the user gave one.
     """
 
     def __init__(
-        self, profiles: Iterable[ColumnProfile], delimiter: str | None, decimal: str | None
+        self, profiles: Iterable[ColumnProfile], delimiter: str | None, options: ReadOptions
     ) -> None:
-        self._delimiter = delimiter
-        self._decimal = decimal
+        self._delimiter, self._options = delimiter, options
+        self._decimal, self._has_nulls = options.decimal, not options.basic_types
         # One column can settle the separator of another. Outside semicolon files, only a number
         # with both separators counts as evidence, because `1,2` may be a list.
         self._table_separators = {
@@ -53,55 +76,125 @@ class TypeInference:
             if delimiter == ";" or profile.count(_GROUPED)
             for mark in profile.decimal_separators()
         }
-        self.warnings: dict[str, list[Problem]] = {}
+        self.warnings: dict[str, set[Problem]] = {}
         """By the name of the column."""
-        self.uses_decimal_comma = False
 
-    def infer(self, profile: ColumnProfile) -> ColumnType:
-        if profile.padded:
-            self._warn(profile, profile.padded, "has leading or trailing spaces, which are kept")
-        self._check_exported_forms(profile)
+    def decide(
+        self, profile: ColumnProfile, declared: DeclaredType | None, like: Any
+    ) -> ColumnType:
+        """`like` is a value of the type that the field has in the collection, or `MISSING`."""
+        if declared:
+            return self._declared_type(profile, declared)
+        if like is not MISSING:
+            return self._stored_type(profile, like)
+        self._warn(profile, "padded", "has leading or trailing spaces, which are kept")
+        self._check_forms(profile)
         if profile.holds_codes():
-            return _text_type(profile, cell_text)
-        self._check_dates(profile)
-        if self._delimiter is None:
-            return self._worksheet_type(profile)
-        if not profile.count(ANY_NUMBER) or profile.count(_TEXT):
-            self._explain_text(profile)
-            return _text_type(profile, str)
-        decimal = self._decimal_separator(profile)
-        if decimal is None:
-            return ColumnType("text", str)
-        self.uses_decimal_comma |= decimal == ","
-        self._check_digits(profile)
-        if Kind.MISSING in profile.examples:
-            remedy = f"to omit such values, {_flag(profile, 'double')} --parseGrace skipField"
-            self._warn(
-                profile, profile.first([Kind.MISSING]), f"stays text among numbers; {remedy}"
-            )
-        if profile.count([Kind.MISSING, Kind.NOT_FINITE]):
-            return ColumnType("number", lambda cell: _number_or_placeholder(cell, decimal), decimal)
-        return ColumnType("number", lambda cell: parse_number(cell, decimal), decimal)
+            inferred = _text_type(profile, cell_text if self._delimiter is None else str)
+        elif self._delimiter is None:
+            inferred = self._worksheet_type(profile)
+        else:
+            inferred = self._date_type(profile) or self._number_type(profile)
+        return inferred._replace(decimal=inferred.decimal or self._stated_separator(profile))
 
-    def per_cell(self, line: int, cell: Any) -> Any:
+    def per_cell(self, cell: Any) -> Any:
         """Convert a cell without regard to its column, for the declared type `auto`."""
         kind = classify(cell)
         if kind is Kind.OBJECT_ID:
             return parse_object_id(cell)
         if type(cell) is not str or kind not in ANY_NUMBER or cell.lstrip().startswith("+"):
             return cell
+        if cell.isdigit():
+            return int(cell)
         profile = ColumnProfile("")
-        profile.add(line, cell)
-        if profile.addresses or profile.long_number:
+        profile.add([0], [cell])
+        if profile.addresses or "rounded" in profile.traits:
             return cell
         decimal = self._decimal or self._detect_separator(profile)
         return parse_number(cell, decimal) if decimal and kind in NUMBERS[decimal] else cell
 
-    def declared_separator(self, profile: ColumnProfile) -> str | None:
-        """Return the decimal separator of a column that is declared to hold numbers."""
-        required = profile.decimal_separators()
-        if len(required) == 1:
-            return required.pop()
+    def _declared_type(self, profile: ColumnProfile, declared: DeclaredType) -> ColumnType:
+        (name, parse), options = declared, self._options
+        if parse is None:
+            return ColumnType(name, self.per_cell, self._stated_separator(profile))
+        is_number = name in ("decimal", "double", "int32", "int64")
+        decimal = self._stated_separator(profile) if is_number else None
+
+        def convert(cell: Any) -> Any:
+            if decimal and type(cell) is str and classify(cell) in NUMBERS[decimal]:
+                cell = normalize_number(cell, decimal)
+            is_date = type(cell) is datetime and name == "date"
+            return cell if is_date else parse(cell_text(cell))
+
+        # With the other options, a blank cell has the effect that they specify.
+        is_plain = options.parse_grace == "stop" and not options.columns_have_types
+        is_nullable = (is_number or name == "date") and is_plain and not options.is_seed
+        return ColumnType(name, convert, decimal, is_nullable and self._has_nulls)
+
+    def _stored_type(self, profile: ColumnProfile, like: Any) -> ColumnType:
+        if type(like) is str:
+            return ColumnType("text", cell_text if self._delimiter is None else str)
+        is_number = type(like) in NUMBER_TYPES
+        decimal = self._decimal or self._detect_separator(profile) if is_number else None
+        order = type(like) is DatetimeMS and self._date_order(profile, may_stay_text=False)
+
+        def convert(cell: Any) -> Any:
+            return read_as(cell, like, decimal, order or "dmy")
+
+        if is_number and type_name(like) != "decimal":
+            self._check_digits(profile)
+        name = type_name(like) if type(like) is not int else "number"
+        return ColumnType(name, convert, decimal, self._has_nulls, order or "dmy")
+
+    def _date_type(self, profile: ColumnProfile) -> ColumnType | None:
+        kinds = profile.examples.keys() - {Kind.MISSING}
+        if kinds != {Kind.TEXT_DATE} or self._options.basic_types:
+            return None
+        self._warn(profile, "invalid date", "is not a valid date, so the column stays text")
+        if "invalid date" in profile.traits or not (order := self._date_order(profile)):
+            return ColumnType("text", str)
+        self._warn(profile, "microseconds", "is cut to milliseconds, as BSON stores a date")
+        return ColumnType("date", lambda cell: parse_date(cell, order), None, True, order)
+
+    def _date_order(self, profile: ColumnProfile, *, may_stay_text: bool = True) -> str | None:
+        """Return the order of day and month, which one date such as 1/31/2024 settles."""
+        traits, given = profile.traits, self._options.date_order
+        orders = [
+            one for one in ([given] if given else ["dmy", "mdy"]) if f"not {one}" not in traits
+        ]
+        if len(orders) == 1 or (orders and "either order" not in traits):
+            return orders[0]
+        if orders:
+            line, cell = traits["either order"]
+            cause = "may have the day or the month first; add --dateOrder dmy or --dateOrder mdy"
+        else:
+            line, cell = (
+                traits[f"not {given}"] if given else max(traits["not dmy"], traits["not mdy"])
+            )
+            cause = "has day and month in another order than "
+            cause += f"{given or 'an earlier date'}; correct it, or {type_flag(profile, 'string')}"
+        if self._options.is_seed and may_stay_text:
+            return None
+        raise TransferError(f"{excerpt(cell)} in column {excerpt(profile.name)} {cause}", line)
+
+    def _number_type(self, profile: ColumnProfile) -> ColumnType:
+        if not profile.count(ANY_NUMBER) or profile.count(_TEXT):
+            self._explain_text(profile)
+            return _text_type(profile, str)
+        decimal = self._decimal_separator(profile)
+        if decimal is None:
+            return ColumnType("text", str)
+        self._check_digits(profile)
+        if Kind.NOT_FINITE in profile.examples or not self._has_nulls:
+            return ColumnType(
+                "number", lambda c: _number_or_text(c, decimal), decimal, self._has_nulls
+            )
+        return ColumnType("number", lambda cell: parse_number(cell, decimal), decimal, True)
+
+    def _stated_separator(self, profile: ColumnProfile) -> str | None:
+        """Return the decimal separator of a column that is known to hold numbers."""
+        if len(required := profile.decimal_separators()) == 1 or self._decimal:
+            return self._decimal or required.pop()
         return "," if self._delimiter == ";" and profile.count(_WITH_COMMA) else None
 
     def _decimal_separator(self, profile: ColumnProfile) -> str | None:
@@ -109,10 +202,18 @@ class TypeInference:
         decimal = self._decimal or self._detect_separator(profile)
         if decimal is None and not profile.decimal_separators() > {"."}:
             remedy = "if it is a number, give its decimal separator: --decimal , or --decimal ."
-            self._warn(profile, profile.first(_WITH_COMMA), f"keeps the column text; {remedy}")
+            self._warn(
+                profile,
+                profile.first([*_WITH_COMMA, Kind.POINT_GROUPS]),
+                f"keeps the column text; {remedy}",
+            )
             return None
         misfits = profile.examples.keys() & ANY_NUMBER - NUMBERS[decimal or "."]
-        misfit = profile.first(misfits) if misfits else decimal == "." and profile.several_points
+        misfit = (
+            profile.first(misfits)
+            if misfits
+            else decimal == "." and profile.traits.get("several points")
+        )
         if misfit:
             cause = f"is not a number with the decimal separator {decimal or '.'!r}"
             self._warn(profile, misfit, f"{cause}, so the column stays text")
@@ -135,6 +236,8 @@ class TypeInference:
         if required:
             return required.pop()
         if Kind.POINT_GROUPS in profile.examples:
+            if self._options.is_seed:
+                return None
             line, cell = profile.examples[Kind.POINT_GROUPS]
             raise TransferError(
                 f"the point in {excerpt(cell)} may separate thousands or decimals; give the "
@@ -145,51 +248,55 @@ class TypeInference:
 
     def _check_digits(self, profile: ColumnProfile) -> None:
         """Warn if the text of a number cannot be recovered from its value."""
-        for_codes = f"for codes, {_flag(profile, 'string')}"
+        for_codes = f"for codes, {type_flag(profile, 'string')}"
         are_periods = profile.periods == profile.numbers_as_text
-        if profile.trailing_zero and (are_periods or len(profile.fraction_lengths) > 1):
-            self._warn(profile, profile.trailing_zero, f"loses its last zero; {for_codes}")
-        if profile.several_points and not (self._decimal or profile.decimal_separators()):
-            self._warn(profile, profile.several_points, f"loses its points; {for_codes}")
-        if profile.long_number:
-            remedy = f"to keep 34 digits, {_flag(profile, 'decimal')}"
-            self._warn(profile, profile.long_number, f"is rounded to a double; {remedy}")
+        if are_periods or len(profile.fraction_lengths) > 1:
+            self._warn(profile, "trailing zero", f"loses its last zero; {for_codes}")
+        if not (self._decimal or profile.decimal_separators()):
+            self._warn(profile, "several points", f"loses its points; {for_codes}")
+        remedy = f"to keep 34 digits, {type_flag(profile, 'decimal')}"
+        self._warn(profile, "rounded", f"is rounded to a double; {remedy}")
 
-    def _check_exported_forms(self, profile: ColumnProfile) -> None:
-        """Warn about a column that an export has written for another type than string."""
-        counts = profile.exported_types + Counter(objectId=profile.counts[Kind.HEX_ID])
-        for type_name, count in counts.items():
-            if count == profile.counts.total():
-                remedy = f"to convert it, {_flag(profile, type_name)}"
-                self._warn(profile, profile.first(profile.examples), f"stays text; {remedy}")
-        if profile.escaped_formula and self._delimiter is not None:
-            remedy = "if --escapeFormulas wrote it, add --unescapeFormulas"
-            self._warn(profile, profile.escaped_formula, f"keeps its apostrophe; {remedy}")
-
-    def _check_dates(self, profile: ColumnProfile) -> None:
-        """Warn about dates that a spreadsheet has stored as serial numbers or as text."""
-        if len(profile.examples) != 1 or profile.exported_types:
+    def _check_forms(self, profile: ColumnProfile) -> None:
+        """Warn about a column that an export or a spreadsheet has written for another type."""
+        if not profile.examples:
             return
-        ((kind, example),) = profile.examples.items()
-        text = str(example.cell)
-        if kind is Kind.NUMBER and _DATE_COLUMN.search(profile.name) and _SERIAL.fullmatch(text):
-            self._warn(profile, example, "stays a number; if it is a date, format it as one")
-        elif kind is Kind.TEXT and self._delimiter is None and _ISO_DATE.match(text):
-            self._warn(profile, example, f"is stored as text; for dates, {_flag(profile, 'date')}")
+        first = profile.first(profile.examples)
+        counts = profile.exported_types + Counter(objectId=profile.counts[Kind.HEX_ID])
+        counts["date"] = profile.counts[Kind.TEXT_DATE] * (self._delimiter is None)
+        for name, count in counts.items():
+            if count == profile.counts.total():
+                self._warn(profile, first, f"stays text; to convert it, {type_flag(profile, name)}")
+        is_serial = len(profile.examples) == 1 and _SERIAL.fullmatch(str(first.cell))
+        if is_serial and DATE_COLUMN.search(profile.name):
+            self._warn(profile, first, "stays a number; if it is a date, format it as one")
+        _, cell = profile.traits.get("apostrophe", (0, ""))
+        if self._delimiter and self._options.unescape_formulas is None:
+            if unescape_formula(cell) != unescape_formula(cell, None):
+                remedy = "if --escapeFormulas wrote it, add --unescapeFormulas"
+                self._warn(profile, "apostrophe", f"keeps its apostrophe; {remedy}")
 
     def _explain_text(self, profile: ColumnProfile) -> None:
         """Warn if most cells of a text column look like numbers or dates."""
         numbers, half = profile.count(ANY_NUMBER), profile.counts.total() / 2
-        if 2 * profile.counts[Kind.LOCAL_DATE] > profile.counts.total():
-            remedy = f"for dates, {_flag(profile, 'date(LAYOUT)')} with a layout such as 02/01/2006"
-            self._warn(profile, profile.first([Kind.LOCAL_DATE]), f"stays text; {remedy}")
+        dates, others = (
+            profile.counts[Kind.TEXT_DATE],
+            profile.examples.keys() - {Kind.TEXT_DATE, Kind.MISSING},
+        )
+        if profile.counts[Kind.SHORT_DATE] > half:
+            remedy = f"for dates, {type_flag(profile, 'date(LAYOUT)')} with a layout such as 1/2/06"
+            self._warn(profile, profile.first([Kind.SHORT_DATE]), f"has no century; {remedy}")
+        elif dates > half and others:
+            self._warn(profile, profile.first(others), "is not a date, so the column stays text")
         elif profile.count(_TEXT) and (
             numbers + profile.counts[Kind.FORMATTED] >= half
             or (numbers and Kind.OBJECT_ID in profile.examples)
         ):
             remedy = "remove units and symbols to import numbers"
             if numbers:
-                remedy = f"correct it, or convert each cell separately: {_flag(profile, 'auto')}"
+                remedy = (
+                    f"correct it, or convert each cell separately: {type_flag(profile, 'auto')}"
+                )
             cause = "is not a number, so the column stays text"
             self._warn(profile, profile.first(_TEXT), f"{cause}; {remedy}")
 
@@ -200,24 +307,29 @@ class TypeInference:
             "boolean": profile.counts[Kind.BOOLEAN],
         }
         counts["text"] = profile.counts.total() - sum(counts.values())
-        names = [name for name, count in counts.items() if count] or ["text"]
+        is_nullable = self._has_nulls and counts["text"] == profile.counts[Kind.MISSING]
+        is_nullable &= bool(counts["number"] or counts["date"])
+        names = [name for name, n in counts.items() if n and not (is_nullable and name == "text")]
         words = {*_TEXT, Kind.MISSING, Kind.NOT_FINITE}
-        if profile.first_number_as_text and not profile.count(_TEXT):
-            remedy = f"for numbers, {_flag(profile, 'double')}"
-            self._warn(profile, profile.first_number_as_text, f"is stored as text; {remedy}")
-        elif len(names) > 1 and profile.count(words):
+        if profile.numbers_as_text and not profile.count(_TEXT):
+            remedy = f"for numbers, {type_flag(profile, 'double')}"
+            self._warn(profile, "number as text", f"is stored as text; {remedy}")
+        elif len(names) > 1 and profile.count(words) and not is_nullable:
             self._warn(profile, profile.first(words), f"stays text among {names[0]}s")
         elif names == ["text"]:
             self._explain_text(profile)
         unconverted = _text_type(profile, lambda cell: cell)
-        if names == ["text"]:
+        if names in ([], ["text"]):
             return unconverted
-        return ColumnType(names[0] if len(names) == 1 else "mixed", unconverted.convert)
+        name = names[0] if len(names) == 1 else "mixed"
+        return ColumnType(name, unconverted.convert, None, is_nullable)
 
-    def _warn(self, profile: ColumnProfile, example: Example, message: str) -> None:
-        subject = f"{excerpt(example.cell)} in column {excerpt(profile.name)}"
-        problem = Problem(example.line, f"{subject} {message}")
-        self.warnings.setdefault(profile.name, []).append(problem)
+    def _warn(self, profile: ColumnProfile, about: Example | str, message: str) -> None:
+        """Warn about a cell, or about the first with a trait if there is one."""
+        if example := profile.traits.get(about) if isinstance(about, str) else about:
+            subject = f"{excerpt(example.cell)} in column {excerpt(profile.name)}"
+            problem = Problem(example.line, f"{subject} {message}")
+            self.warnings.setdefault(profile.name, set()).add(problem)
 
 
 def _text_type(profile: ColumnProfile, convert: Callable[[Any], Any]) -> ColumnType:
@@ -231,12 +343,12 @@ def _text_type(profile: ColumnProfile, convert: Callable[[Any], Any]) -> ColumnT
     )
 
 
-def _number_or_placeholder(cell: str, decimal: str) -> Any:
+def _number_or_text(cell: str, decimal: str) -> Any:
     kind = classify(cell)
     if kind is Kind.NOT_FINITE:
         return float(cell)
     return parse_number(cell, decimal) if kind in ANY_NUMBER else cell
 
 
-def _flag(profile: ColumnProfile, type_name: str) -> str:
-    return f"add --columnType {shlex.quote(f'{profile.name}={type_name}')}"
+def type_flag(profile: ColumnProfile, name: str) -> str:
+    return f"add --columnType {shlex.quote(f'{profile.name}={name}')}"

@@ -7,6 +7,7 @@ import re
 from datetime import datetime
 from typing import Any, Final
 
+from psdb.tools.transfer.cells.dates import DATE
 from psdb.tools.transfer.cells.forms import OBJECT_ID
 
 
@@ -35,8 +36,9 @@ class Kind(enum.StrEnum):
     """A placeholder such as `n/a` or `#DIV/0!`."""
     FORMATTED = enum.auto()
     """`$5`, `12 %`, `3 kg` or `(3.5)`: text that is probably meant as a number."""
-    LOCAL_DATE = enum.auto()
-    """A date that is not in ISO 8601 format, such as `31/01/2024`."""
+    TEXT_DATE = enum.auto()
+    SHORT_DATE = enum.auto()
+    """`1/31/24`, whose century is unknown."""
     OBJECT_ID = enum.auto()
     """`ObjectId(…)`, as an export writes it."""
     HEX_ID = enum.auto()
@@ -52,6 +54,7 @@ _SPACES: Final = "\u00a0\u202f'\u2019"
 _WHOLE: Final = rf"(?:0|[1-9][0-9]{{0,2}}(?:[{_SPACES}][0-9]{{3}})+|[1-9][0-9]*)"
 _GROUP: Final = "[1-9][0-9]{0,2}"
 _EXPONENT: Final = "(?:[eE][-+]?[0-9]{1,3})?"
+_ERROR: Final = r"#(?:[A-Z/0]+[!?]|N/A)"
 _PATTERNS: Final = {
     Kind.OBJECT_ID: OBJECT_ID,
     Kind.HEX_ID: "[0-9a-fA-F]{24}",
@@ -66,13 +69,18 @@ _PATTERNS: Final = {
     Kind.GROUPED_POINT: rf"{_SIGN}{_GROUP}(?:,[0-9]{{3}})+\.[0-9]+",
     Kind.GROUPED_COMMA: rf"{_SIGN}{_GROUP}(?:\.[0-9]{{3}})+,[0-9]+",
     Kind.NOT_FINITE: r"(?ai:nan|[-+]?inf(?:inity)?)",
-    Kind.MISSING: r"(?i:n/?a|n\.a\.|null|none|[-–—?.]|--|\\N)|#[A-Z/0]+[!?]|#N/A",
-    Kind.LOCAL_DATE: (
-        r"(?:\d\d?(?:[-./]\d\d?[-./]|[- ][A-Z][a-z]{2,8}[- ])\d{4}|\d{4}/\d\d?/\d\d?)(?: [\d:]+)?"
-    ),
+    Kind.MISSING: rf"(?i:n/?a|n\.a\.|null|none|[-–—?.]|--|\\N)|NaT|<NA>|{_ERROR}",
+    Kind.TEXT_DATE: DATE,
+    Kind.SHORT_DATE: r"\d\d?(?:/\d\d?/|-[A-Z][a-z]{2}-)\d\d(?: [\d:]+)?",
     Kind.FORMATTED: r"[-+\u2212($€£¥ ]*\d[\d,.\s]*(?:[-)%$€£¥]|(?<=\s)[A-Za-z]{1,3})?",
 }
 _CLASSIFIER: Final = re.compile("|".join(f"(?P<{kind}>{p})" for kind, p in _PATTERNS.items()))
+_COMMON: Final = re.compile(
+    r"(?P<number>-?[1-9][0-9]{0,17})|(?P<point>-?[1-9][0-9]{0,17}\.(?:[0-9]{4,20}|[0-9]{1,2}))"
+    r"|(?P<text_date>20[0-9]{2}-[0-9]{2}-[0-9]{2}(?:[T ][0-9]{2}:[0-9]{2}:[0-9]{2}Z?)?)"
+    r"|(?P<text>(?![0-9a-fA-F]{24}|ObjectId|[A-Za-z]+\.? \d)[^\W\d].{8}\s*\S(?s:.*))"
+)
+"""The usual cells of some kinds, which this recognizes several times as fast as `_CLASSIFIER`."""
 _KINDS: Final[dict[str | None, Kind]] = {kind.value: kind for kind in Kind}
 _NATIVE_KINDS: Final = {bool: Kind.BOOLEAN, datetime: Kind.DATE}
 _NUMBER_CHARACTERS_MAX: Final = 100
@@ -96,6 +104,8 @@ ANY_NUMBER: Final = NUMBERS["."] | NUMBERS[","]
 def classify(cell: Any) -> Kind:
     if type(cell) is not str:
         return _NATIVE_KINDS.get(type(cell), Kind.NUMBER)
+    if common := _COMMON.fullmatch(cell):
+        return _KINDS[common.lastgroup]
     text = cell.strip()
     if not text:
         return Kind.BLANK
@@ -108,9 +118,15 @@ def classify(cell: Any) -> Kind:
     return kind
 
 
+def is_error(cell: Any) -> bool:
+    """Return whether a cell is a spreadsheet's error, such as `#DIV/0!`."""
+    return type(cell) is str and cell[:1] == "#" and re.fullmatch(_ERROR, cell) is not None
+
+
 def normalize_number(cell: str, decimal: str) -> str:
     """Rewrite a number in Python's syntax."""
-    return cell.strip().translate(_TO_PYTHON[decimal])
+    is_plain = decimal == "." and cell.replace(".", "").isdigit()  # `translate` is slow
+    return cell if is_plain else cell.strip().translate(_TO_PYTHON[decimal])
 
 
 def parse_number(cell: str, decimal: str) -> int | float | str:

@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import Future
 from dataclasses import dataclass, field
-from itertools import takewhile
+from itertools import chain, takewhile
+from threading import Thread
 from typing import Any, BinaryIO, Final
 
 from bson.raw_bson import RawBSONDocument
 from pymongo.collection import Collection
 
 from psdb.tools.notation import OldForms
-from psdb.tools.transfer.errors import TransferError
+from psdb.tools.transfer import parquet
+from psdb.tools.transfer.errors import TransferError, UsageError
 from psdb.tools.transfer.exporting.lost_types import LostTypes
 from psdb.tools.transfer.extended_json.values import parse_either
 from psdb.tools.transfer.extended_json.writer import write_json
 from psdb.tools.transfer.options import ExportOptions
-from psdb.tools.transfer.spool import DocumentSpool
-from psdb.tools.transfer.tables.delimited_writer import DelimitedWriter
+from psdb.tools.transfer.raw_documents import encode_document
+from psdb.tools.transfer.spool import Spool, in_blocks
+from psdb.tools.transfer.tables.delimited_writer import write_delimited
 from psdb.tools.transfer.tables.field_paths import find_field
 from psdb.tools.transfer.workbooks.writer import COLUMNS_MAX, write_workbook
-from psdb_base.documents.values import Document
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 
 _BATCH_DOCUMENTS: Final = 5000
@@ -35,6 +39,13 @@ class ExportResult:
 
 def find_documents(collection: Collection[Any], options: ExportOptions) -> Iterator[bytes]:
     """Return the BSON of the selected documents. PyMongo's decoder would alter some types."""
+    if options.pipeline is not None:
+        stages = _parse_pipeline(options.pipeline)
+        stages += [{"$project": paths} for paths in [_projection(options.fields)] if paths]
+        batches = collection.aggregate_raw_batches(
+            list(map(encode_document, stages)), batchSize=_BATCH_DOCUMENTS
+        )
+        return _documents_of(batches)
     query = parse_argument(options.query or "{}", "--query")
     cursor = collection.find_raw_batches(
         RawBSONDocument(query), _projection(options.fields), skip=options.skip, limit=options.limit
@@ -46,7 +57,42 @@ def find_documents(collection: Collection[Any], options: ExportOptions) -> Itera
         cursor.sort([(name, o if type(o) is dict else int(o)) for name, o in sort.items()])
     if options.force_table_scan:
         cursor.hint([("$natural", 1)])
-    return (raw for batch in cursor for raw in bson_codec.split(batch))
+    return _documents_of(cursor)
+
+
+def _documents_of(batches: Iterator[Any]) -> Iterator[bytes]:
+    """Request each batch while the previous one is being written."""
+    pending = _in_background(batches)
+    while (batch := pending.result()) is not None:
+        pending = _in_background(batches)
+        yield from bson_codec.split(batch)
+
+
+def _in_background(batches: Iterator[Any]) -> Future[Any]:
+    """An executor would make Ctrl-C wait for the server's reply."""
+    future: Future[Any] = Future()
+
+    def fetch() -> None:
+        try:
+            future.set_result(next(batches, None))
+        except Exception as error:  # noqa: BLE001 -- `result` raises it
+            future.set_exception(error)
+
+    Thread(target=fetch, daemon=True).start()
+    return future
+
+
+def _parse_pipeline(text: str) -> list[Document]:
+    example = 'write it as in \'[{"$match": {"a": 1}}]\''
+    try:
+        stages = bson_codec.decode(parse_either(f'{{"":{text}\n}}', 0, OldForms.DATE))[""]
+    except ValueError as error:
+        raise UsageError(f"--pipeline is not valid JSON ({error}); {example}") from error
+    if type(stages) is not list or not all(type(stage) is dict for stage in stages):
+        raise UsageError(f"--pipeline is not an array of stages; {example}")
+    for name in {"$merge", "$out"}.intersection(chain(*stages)):
+        raise UsageError(f"--pipeline cannot have {name}, because an export only reads; remove it")
+    return stages
 
 
 def parse_argument(text: str, flag: str) -> bytes:
@@ -74,39 +120,53 @@ def export_documents(
 ) -> ExportResult:
     """Write BSON documents to a binary stream in constant memory. Text is always UTF-8."""
     if options.format == "json":
-        return ExportResult(write_json(map(bson_codec.decode, documents), out, options))
+        return ExportResult(write_json(documents, out, options))
+    if options.format == "parquet":
+        return ExportResult(parquet.writer.write_parquet(_selected(documents, options.fields), out))
     if options.fields:
-        return _write_table(documents, options.fields, out, options)
-    with DocumentSpool() as spool:  # the header depends on all documents
+        return _write_table(in_blocks(documents, len), options.fields, out, options)
+    with Spool[bytes]() as spool:  # the header depends on all documents
         columns = _ColumnTree()
-        for raw in documents:
-            columns.add(bson_codec.decode(raw))
-            spool.append(0, raw)
+        for raws in in_blocks(documents, len):
+            for document in bson_codec.decode_all(raws):
+                columns.add(document)
+            spool.append(raws)
         names = list(dict.fromkeys(map(".".join, columns.paths())))
-        return _write_table((raw for _, raw in spool), names, out, options)
+        return _write_table(spool.blocks(), names, out, options)
+
+
+def _selected(documents: Iterable[bytes], names: Sequence[str]) -> Iterable[bytes]:
+    """Give each document exactly the top-level fields of the names, in their order."""
+    if not names:
+        return documents
+    roots = [name.partition(".")[0] for name in names]
+    decoded = map(bson_codec.decode, documents)
+    return (bson_codec.encode({root: one.get(root) for root in roots}) for one in decoded)
 
 
 def _write_table(
-    documents: Iterable[bytes], names: Sequence[str], out: BinaryIO, options: ExportOptions
+    blocks: Iterable[list[bytes]], names: Sequence[str], out: BinaryIO, options: ExportOptions
 ) -> ExportResult:
     result = ExportResult()
     lost_types = LostTypes(names, is_worksheet=options.format == "xlsx")
 
-    def rows() -> Iterator[Sequence[Any]]:
+    def columns() -> Iterator[list[list[Any]]]:
         if options.header_line and names:
-            yield names
-        for document in map(bson_codec.decode, documents):
-            result.count += 1
-            values = [find_field(document, name)[1] for name in names]
-            lost_types.add(values)
-            yield values
+            yield [[name] for name in names]
+        for documents in map(bson_codec.decode_all, blocks):
+            result.count += len(documents)
+            block = [
+                [one[name] if name in one else find_field(one, name)[1] for one in documents]
+                for name in names
+            ]
+            lost_types.add(block)
+            yield block or [[MISSING] * len(documents)]
 
     if options.format == "xlsx":
-        write_workbook(rows(), out, has_header=options.header_line)
+        rows = (row for block in columns() for row in zip(*block, strict=True))
+        write_workbook(rows, out, has_header=options.header_line, uuid=options.uuid)
     else:
-        writer = DelimitedWriter(out, options)
-        writer.write(rows())
-        result.warnings = writer.warnings()
+        result.warnings = write_delimited(columns(), out, options)
     result.warnings += lost_types.warnings()
     return result
 

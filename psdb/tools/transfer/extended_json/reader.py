@@ -19,14 +19,14 @@ _LEGACY_SYNTAX: Final = re.compile(r"[\w$]+\s*[:(]|new |['/}\]]")
 class JsonReader:
     """Yields each document's line number and BSON. Memory use is bounded by the largest one."""
 
-    def __init__(self, source: TextIO, *, legacy: bool) -> None:
+    def __init__(self, source: TextIO, *, legacy: bool, has_decimals: bool = True) -> None:
         self._source = source
         self._legacy = legacy
         self._buffer = ""
         self._position = 0
         self._line = 1
         self._count = 0
-        self._losses = Losses()
+        self._losses = Losses(has_decimals=has_decimals)
         self.warnings: dict[str, Problem] = {}
         """The first warning of each kind."""
         self.is_array = self._peek() == "["

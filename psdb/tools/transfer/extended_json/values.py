@@ -8,6 +8,7 @@ from collections import Counter
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from bson import Decimal128, Int64
 from bson.datetime_ms import DatetimeMS
 
 from psdb.tools import notation
@@ -34,16 +35,22 @@ class JsonSyntaxError(ValueError):
 class Losses:
     """Parses JSON, and notes what BSON cannot keep of it. `found` has a message of each kind."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_decimals: bool = True) -> None:
+        self._has_decimals = has_decimals
         self.found: dict[str, str] = {}
         self.decoder = json.JSONDecoder(object_pairs_hook=self._object, parse_float=self.double)
 
-    def _object(self, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    def _object(self, pairs: list[tuple[str, Any]]) -> Any:
+        """Unwrap types while parsing, which saves a pass. Raises MongoError for a rare form."""
         fields = dict(pairs)
         if len(fields) < len(pairs):
             ((name, _),) = Counter(name for name, _ in pairs).most_common(1)
             self.found["name"] = f"the field {excerpt(name)} is repeated; its last value is stored"
-        return fields
+        if not pairs or pairs[0][0] not in extjson.TYPE_TAGS:
+            return fields
+        if len(fields) == 1 and type(date := fields.get("$date")) is Int64:
+            return DatetimeMS(int(date))
+        return extjson.read_value(fields)
 
     def double(self, text: str) -> float:
         if may_be_rounded(text) and is_rounded(text):
@@ -52,6 +59,12 @@ class Losses:
                 '{"$numberDecimal": "…"}'
             )
         return float(text)
+
+    def wide_integer(self, text: str) -> Any:
+        try:
+            return Decimal128(text) if self._has_decimals else self.double(text)
+        except ArithmeticError:
+            raise ValueError(f"{excerpt(text)} has more than 34 digits, and needs quotes") from None
 
     def text(self, text: str) -> str:
         if _SURROGATE.search(text) is None:
@@ -95,11 +108,11 @@ def parse_document(
         if legacy:
             parser = _LegacyParser(text, start, losses, forms=forms)
             return _encode(parser.value(0)), parser.position
-        value, end = losses.decoder.raw_decode(text, start)
-        has_wrappers = text.find('"$', start, end) >= 0 or text.find("\\u0024", start, end) >= 0
         try:
-            return _encode(_unwrap(value) if has_wrappers else value), end
+            value, end = losses.decoder.raw_decode(text, start)
+            return _encode(value), end
         except (MongoError, UnicodeError):
+            value, end = json.JSONDecoder(parse_float=losses.double).raw_decode(text, start)
             return _encode(_unwrap(_normalize(value, losses))), end
     except json.JSONDecodeError as error:
         message = error.msg.removesuffix(" at").removesuffix(" starting")
@@ -128,8 +141,8 @@ def _unwrap(value: Any) -> Any:
 def _normalize(value: Any, losses: Losses) -> Any:
     """Rewrite the rare forms that are accepted here but are not strict Extended JSON."""
     if type(value) is int and not -(2**63) <= value < 2**63:
-        losses.double(str(value))
-        return float(value)
+        number = losses.wide_integer(str(value))
+        return number if type(number) is float else {"$numberDecimal": str(number)}
     if type(value) is str:
         return losses.text(value)
     if type(value) is list:
@@ -157,8 +170,9 @@ class _LegacyParser(notation.Parser):
         super().__init__(text, position, forms=forms)
         self._losses = losses
 
-    def double(self, text: str) -> float:
-        return self._losses.double(text)
+    def double(self, text: str) -> Any:
+        is_integer = text.lstrip("+-").isdigit()
+        return self._losses.wide_integer(text) if is_integer else self._losses.double(text)
 
     def string(self) -> str:
         return self._losses.text(super().string())

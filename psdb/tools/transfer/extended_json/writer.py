@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Iterable
+from base64 import b64encode
+from collections.abc import Callable, Iterable, Iterator
+from datetime import datetime, timedelta
 from typing import Any, BinaryIO, Final
 
-from bson import json_util
+import orjson
+from bson import Binary, Decimal128, Int64, ObjectId, json_util
 from bson.code import Code
 from bson.codec_options import DatetimeConversion
+from bson.datetime_ms import DatetimeMS
 
 from psdb.tools.transfer.options import ExportOptions
+from psdb.tools.transfer.spool import in_blocks
 from psdb_base.documents.values import DBPointer, Document, RawRegex, Symbol, Undefined
+from psdb_base.encoding import bson_codec, decimal_bits
 
 _MODES: Final = {
     canonical: mode.with_options(datetime_conversion=DatetimeConversion.DATETIME_MS)
@@ -31,6 +37,9 @@ _WRAPPERS: Final[dict[type, Callable[[Any], Any]]] = {
     Symbol: lambda value: {"$symbol": value.name},
     Undefined: lambda _: {"$undefined": True},
 }
+_PASS_THROUGH: Final = orjson.OPT_PASSTHROUGH_SUBCLASS | orjson.OPT_PASSTHROUGH_DATACLASS
+_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- the text gets a Z
+_YEAR_10000: Final = 253_402_300_800_000
 _COMPACT: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 _PRETTY: Final = json.JSONEncoder(ensure_ascii=False, indent="\t")
 
@@ -57,19 +66,47 @@ def _wrap(value: Any, canonical: bool) -> Any:
     return json_util.default(value, _MODES[canonical])
 
 
-def write_json(documents: Iterable[Document], out: BinaryIO, options: ExportOptions) -> int:
-    """Write the documents in mongoexport's layout and return their number."""
-    separator = b",\n" if options.pretty else b","
+def _default(value: Any) -> Any:
+    """Wrap a value for orjson, with shortcuts for the types that most collections have."""
+    kind = type(value)
+    if kind is ObjectId:
+        return {"$oid": value.binary.hex()}
+    if kind is DatetimeMS and 0 <= (ms := int(value)) < _YEAR_10000:
+        moment = _EPOCH + timedelta(milliseconds=ms)
+        return {"$date": moment.isoformat("T", "milliseconds" if ms % 1000 else "seconds") + "Z"}
+    if kind is Decimal128:
+        return {"$numberDecimal": decimal_bits.text(decimal_bits.parts(value))}
+    if kind is Binary:
+        return {"$binary": {"base64": b64encode(value).decode(), "subType": f"{value.subtype:02x}"}}
+    return int(value) if kind is Int64 else _wrap(value, False)
+
+
+def _compact(raw: bytes, document: Document) -> bytes:
+    """Return what `to_json` does, several times as fast. Exponents may be spelled differently."""
+    try:
+        text = orjson.dumps(document, _default, _PASS_THROUGH)
+    except TypeError:  # a repeated field name
+        return to_json(document).encode()
+    # orjson writes NaN as null, and an enumeration as its value.
+    if b'"undefined"' in text or (b"null" in text and bson_codec.may_be_non_finite(raw)):
+        return to_json(document).encode()
+    return text
+
+
+def _texts(raws: list[bytes], options: ExportOptions) -> Iterator[bytes]:
+    documents, canonical, pretty = bson_codec.decode_all(raws), options.canonical, options.pretty
+    if canonical or pretty:
+        return (to_json(one, canonical=canonical, pretty=pretty).encode() for one in documents)
+    return map(_compact, raws, documents)
+
+
+def write_json(documents: Iterable[bytes], out: BinaryIO, options: ExportOptions) -> int:
+    """Write BSON documents in mongoexport's layout and return their number."""
+    separator = (b",\n" if options.pretty else b",") if options.json_array else b"\n"
     count = 0
-    if options.json_array:
-        out.write(b"[")
-    for document in documents:
-        text = to_json(document, canonical=options.canonical, pretty=options.pretty).encode()
-        if options.json_array:
-            out.write(separator + text if count else text)
-        else:
-            out.write(text + b"\n")
-        count += 1
-    if options.json_array:
-        out.write(b"]\n")
+    out.write(b"[" * options.json_array)
+    for raws in in_blocks(documents, len):
+        out.write(separator * (count > 0) + separator.join(_texts(raws, options)))
+        count += len(raws)
+    out.write(b"]\n" if options.json_array else b"\n" * (count > 0))
     return count

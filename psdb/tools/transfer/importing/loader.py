@@ -6,11 +6,10 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
-from itertools import chain
 from typing import Any, Final
 
 from pymongo.collection import Collection
-from pymongo.errors import BulkWriteError, OperationFailure
+from pymongo.errors import BulkWriteError
 
 from psdb.tools.transfer.errors import Problem, TransferError
 from psdb.tools.transfer.importing.operations import Batch, TableMerge, document_batches
@@ -18,7 +17,6 @@ from psdb.tools.transfer.importing.reader import CheckedInput
 from psdb.tools.transfer.importing.rejections import describe_rejection
 from psdb.tools.transfer.options import WriteOptions
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code
 
 _REPORTED_ERRORS_MAX: Final = 10
 
@@ -36,12 +34,9 @@ class LoadResult:
     errors: list[Problem] = field(default_factory=list)
     warnings: list[Problem] = field(default_factory=list)
 
-    def add_unchanged(self, count: int) -> None:
-        self.written += count
-        self.unchanged += count
-
-    def add(self, written: int, errors: list[Problem]) -> None:
-        self.written += written
+    def add(self, written: int, errors: list[Problem], unchanged: int) -> None:
+        self.written += written + unchanged
+        self.unchanged += unchanged
         self.failed += len(errors)
         self.errors += errors[: _REPORTED_ERRORS_MAX - len(self.errors)]
 
@@ -56,71 +51,49 @@ def load(
     """Write the documents. `result` is updated after each batch, so it survives an exception.
 
     Raises:
-        TransferError: `drop` is set although the input has errors, or the write concern failed.
+        TransferError: `drop` is set although the input is empty or has errors, a merge has a
+            conflict, or the write concern failed.
         PyMongoError: The server is unreachable or rejects a whole command.
     """
+    if options.drop and checked.errors:
+        line, message = checked.errors[0]
+        raise TransferError(f"{message} (the collection was not dropped)", line)
+    if options.drop and not (checked.count or options.allow_empty):
+        raise TransferError(
+            "the input contains no documents, so the collection was not dropped; check its source, "
+            "or add --allowEmpty"
+        )
+    merge = None if checked.cells is None else TableMerge(collection, checked, options)
     if options.drop:
-        if checked.errors:
-            line, message = checked.errors[0]
-            raise TransferError(f"{message} (the collection was not dropped)", line)
         collection.drop()
-    merge = None if checked.cells is None else _start_merge(collection, checked, options, result)
-    if merge is None:
-        _load_documents(collection, checked, options, result, on_progress)
-        return
-    try:
-        for batch in merge:
-            result.add(*_write(collection, batch, options))
-            if options.ordered and result.failed:
-                return
-            result.add_unchanged(batch.unchanged)
-            on_progress(result.written + result.failed)
-    finally:
-        result.warnings = merge.warnings()
-
-
-def _start_merge(
-    collection: Collection[Any], checked: CheckedInput, options: WriteOptions, result: LoadResult
-) -> TableMerge | None:
-    """Return None if the user may write to the collection but not read it."""
-    try:
-        return TableMerge(collection, checked, options)
-    except OperationFailure as error:
-        if error.code != Code.UNAUTHORIZED:
-            raise
-    message = "without the privilege to read the collection, stored types are not kept"
-    result.warnings = [Problem(None, message), *chain(*checked.type_warnings.values())]
-    return None
-
-
-def _load_documents(
-    collection: Collection[Any],
-    checked: CheckedInput,
-    options: WriteOptions,
-    result: LoadResult,
-    on_progress: Callable[[int], None],
-) -> None:
     workers = options.workers if options.mode == "insert" and not options.ordered else 1
-    pending: deque[Future[tuple[int, list[Problem]]]] = deque()
+    pending: deque[Future[tuple[int, list[Problem], int]]] = deque()
+
+    def wait_until(remaining: int) -> None:
+        while len(pending) > remaining:
+            result.add(*pending.popleft().result())
+            on_progress(result.written + result.failed)
+
     with ThreadPoolExecutor(workers) as pool:
-        # The next batch is prepared while the server works on the pending ones.
-        for batch in document_batches(checked, options):
-            if len(pending) == workers:
-                result.add(*pending.popleft().result())
-                on_progress(result.written + result.failed)
+        # The next batch is prepared while the server works on the pending ones, unless it is that
+        # of a merge, which must see their writes.
+        for batch in merge or document_batches(checked, options):
+            wait_until(workers - 1)
             if options.ordered and result.failed:
                 return
             pending.append(pool.submit(_write, collection, batch, options))
-        for future in pending:
-            result.add(*future.result())
+            if merge:
+                wait_until(0)
+                result.warnings = merge.warnings()
+        wait_until(0)
 
 
 def _write(
     collection: Collection[Any], batch: Batch, options: WriteOptions
-) -> tuple[int, list[Problem]]:
-    """Write one batch; return the number of documents written and the errors."""
+) -> tuple[int, list[Problem], int]:
+    """Write one batch, and return the arguments of `LoadResult.add`."""
     if not batch.lines:
-        return 0, batch.rejected
+        return 0, batch.rejected, batch.unchanged
     try:
         if batch.command:
             reply: Any = _run_command(collection, batch.command, options)
@@ -131,7 +104,7 @@ def _write(
                 bypass_document_validation=options.bypass_validation,
             )
             if not outcome.acknowledged:
-                return len(batch.operations), batch.rejected
+                return len(batch.operations), batch.rejected, batch.unchanged
             reply = outcome.bulk_api_result
     except BulkWriteError as error:
         reply = error.details
@@ -144,7 +117,9 @@ def _write(
         Problem(batch.lines[row["index"]], describe_rejection(row)) for row in reply["writeErrors"]
     ]
     written = sum(reply.get(name, 0) for name in ("nInserted", "nMatched", "nUpserted", "nRemoved"))
-    return written, errors if errors and options.ordered else errors + batch.rejected
+    if errors and options.ordered:
+        return written, errors, 0
+    return written, errors + batch.rejected, batch.unchanged
 
 
 def _run_command(collection: Collection[Any], fields: Document, options: WriteOptions) -> Document:

@@ -6,21 +6,22 @@ therefore asks for every reading of a cell.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice, permutations, product
 from math import factorial, prod
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
-from bson import Regex
+from bson import Int64, ObjectId, Regex
 from pymongo import ReadPreference
 from pymongo.collection import Collection
 
-from psdb.tools.transfer.cells.forms import is_cell_of, readings
-from psdb.tools.transfer.importing.rows import TableRow, stored_field
-from psdb.tools.transfer.raw_documents import encode_document
+from psdb.tools.transfer.cells.forms import cell_text, is_cell_of, readings
+from psdb.tools.transfer.raw_documents import read_raw
+from psdb.tools.transfer.spool import in_blocks
 from psdb.tools.transfer.tables.columns import Column
-from psdb.tools.transfer.tables.field_paths import set_path
+from psdb.tools.transfer.tables.field_paths import set_path, value_at
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.encoding import bson_codec
@@ -33,6 +34,15 @@ _READINGS_MAX: Final = 200
 _CANDIDATES_MAX: Final = 16
 """The number of documents that are compared with a row if its key is not unique."""
 _QUERY_VALUES: Final = 20_000
+_PLAIN_IDS: Final = (int, Int64, ObjectId, str)
+
+
+class TableRow(NamedTuple):
+    """A row's cells, and the values that a plain import makes of them. Either may be `MISSING`."""
+
+    line: int
+    cells: list[Any]
+    values: list[Any]
 
 
 @dataclass
@@ -43,13 +53,25 @@ class _Search:
 
 
 class Matcher:
+    """Finds stored documents by their keys.
+
+    If the keys in `sample` have leading zeros, a key that has lost them is found too, so that the
+    merge stops instead of adding a second document.
+    """
+
     def __init__(
-        self, collection: Collection[Any], columns: Sequence[Column], keys: Sequence[str]
+        self,
+        collection: Collection[Any],
+        columns: Sequence[Column],
+        keys: Sequence[str],
+        sample: Sequence[Document],
     ) -> None:
+        stored = (key_value(document, key) for document in sample for key in keys)
+        self._code_widths = {len(one) for one in stored if type(one) is str and one[:1] == "0"}
         self._collection = collection.with_options(read_preference=ReadPreference.PRIMARY)
         self._columns = columns
         self._keys = keys
-        self._key_columns = {
+        self.key_columns = {
             key: [
                 index
                 for index, column in enumerate(columns)
@@ -59,7 +81,17 @@ class Matcher:
         }
 
     def has_blank_id(self, row: TableRow) -> bool:
-        return all(row.cells[index] in ("", MISSING) for index in self._key_columns["_id"])
+        return all(row.cells[index] in ("", MISSING) for index in self.key_columns["_id"])
+
+    def stored_bson(self, documents: list[Document]) -> set[bytes]:
+        """Return the stored documents with these `_id`s, which takes far less than `candidates`.
+
+        A repeated `_id` is omitted, because an earlier row may change its document.
+        """
+        ids = Counter(key for one in documents if type(key := one.get("_id")) in _PLAIN_IDS)
+        query = {"_id": {"$in": [key for key, count in ids.items() if count == 1]}}
+        is_useful = ids and list(self._keys) == ["_id"]
+        return set(read_raw(self._collection, query)) if is_useful else set()
 
     def candidates(self, rows: Sequence[TableRow]) -> list[list[Document]]:
         """Return the documents that have each row's key, the most similar one first."""
@@ -81,7 +113,7 @@ class Matcher:
 
     def _attempts(self) -> Iterator[tuple[list[str], Callable[[TableRow], list[_Readings]]]]:
         """Yield the fields of each query, and a function that returns a row's values for them."""
-        id_names = [self._columns[index].name for index in self._key_columns["_id"]]
+        id_names = [self._columns[index].name for index in self.key_columns["_id"]]
         # `_id` identifies the document even if the key is blank or not unique.
         if id_names:
             yield ["_id"], lambda row: [self._readings(row, "_id")]
@@ -89,12 +121,12 @@ class Matcher:
             yield ["_id"], lambda row: [self._readings(row, "_id", reorder=True)]
             yield id_names, self._id_field_readings
         keys = list(self._keys)
-        if keys != ["_id"] and any(self._key_columns[key] for key in keys):
+        if keys != ["_id"] and any(self.key_columns[key] for key in keys):
             yield keys, lambda row: [self._readings(row, key) for key in keys]
 
     def _id_field_readings(self, row: TableRow) -> list[_Readings]:
         """Search by field only if a row has too many combinations, because that needs a scan."""
-        indexes = self._key_columns["_id"]
+        indexes = self.key_columns["_id"]
         choices = [self._cell_readings(row, index, [MISSING, None]) for index in indexes]
         if prod(map(len, choices)) * factorial(len(choices)) <= _READINGS_MAX:
             return []
@@ -118,7 +150,7 @@ class Matcher:
             ]
 
     def _readings(self, row: TableRow, key: str, *, reorder: bool = False) -> _Readings:
-        indexes = self._key_columns[key]
+        indexes = self.key_columns[key]
         if not indexes:
             values: Any = [None]
         elif self._columns[indexes[0]].name == key:
@@ -131,8 +163,13 @@ class Matcher:
         cell, value = row.cells[index], row.values[index]
         if cell is MISSING or cell == "":
             return [*blanks, ""]
-        declared = self._columns[index].declared
-        values = [value] if declared and declared.parse else [value, *readings(cell)]
+        column = self._columns[index]
+        # A placeholder such as `NA` is read as null, but must not match the documents with no key.
+        values = [] if value is None and column.type.is_nullable else [value]
+        if not (column.declared and column.declared.parse):
+            values += readings(cell)
+        if not column.declared and (text := cell_text(cell)).isdigit():
+            values += map(text.zfill, self._code_widths)
         return list({order.key(one): one for one in reversed(values)}.values())[::-1]
 
     def _documents(
@@ -164,7 +201,7 @@ class Matcher:
                 for wanted, own in zip(values, search.keys, strict=True):
                     wanted.update(own)
         query = {key: {"$in": list(one.values())} for key, one in zip(keys, values, strict=True)}
-        for document in map(bson_codec.decode, read_raw(self._collection, query)):
+        for document in _read(self._collection, query):
             first, *rest = (order.key(key_value(document, key)) for key in keys)
             waiting = by_first_key.get(first, [])
             for search in waiting:
@@ -173,21 +210,21 @@ class Matcher:
             waiting[:] = (search for search in waiting if len(search.found) < _CANDIDATES_MAX)
 
     def _has_key(self, row: TableRow, document: Document) -> bool:
-        indexes = [index for key in self._keys for index in self._key_columns[key]]
+        indexes = [index for key in self._keys for index in self.key_columns[key]]
         return bool(indexes) and all(self._is_unedited(row, index, document) for index in indexes)
 
     def _similarity(self, row: TableRow, document: Document) -> float:
         """Count the equal cells. In a tie, the key that has the inferred type wins."""
         score = sum(self._is_unedited(row, index, document) for index in range(len(row.cells)))
         return score + 0.5 * all(
-            order.equal(row.values[index], stored_field(document, self._columns[index])[1])
+            order.equal(row.values[index], self._columns[index].find(document)[1])
             for key in self._keys
-            for index in self._key_columns[key]
+            for index in self.key_columns[key]
         )
 
     def _is_unedited(self, row: TableRow, index: int, document: Document) -> bool:
         cell = row.cells[index]
-        return cell is MISSING or is_cell_of(cell, stored_field(document, self._columns[index])[1])
+        return cell is MISSING or is_cell_of(cell, self._columns[index].find(document)[1])
 
 
 def _by_sort_key(values: Iterable[Any]) -> _Readings:
@@ -200,14 +237,11 @@ def _by_sort_key(values: Iterable[Any]) -> _Readings:
     }
 
 
-def read_raw(collection: Collection[Any], query: Document, limit: int = 0) -> Iterator[bytes]:
-    with collection.find_raw_batches(encode_document(query), limit=limit) as cursor:
-        for batch in cursor:
-            yield from bson_codec.split(batch)
+def _read(collection: Collection[Any], query: Document) -> Iterator[Document]:
+    for raws in in_blocks(read_raw(collection, query), len):
+        yield from bson_codec.decode_all(raws)
 
 
 def key_value(document: Document, path: str) -> Any:
-    value: Any = document
-    for name in path.split("."):
-        value = value.get(name) if type(value) is dict else None
-    return value
+    value = value_at(document, tuple(path.split(".")))
+    return None if value is MISSING else value

@@ -1,142 +1,175 @@
 """Applies the rows of a table to the stored documents that they were exported from.
 
 A cell that equals the exported form of the stored value leaves that value alone. An edited cell is
-read as the type of the stored value or, without one, as the type that the column has in the
-collection. If that fails, the cell gets the type that a plain import gives it, with a warning.
+read as the type of the stored value. If there is none, or that fails, the cell gets the value that
+a plain import gives it. A cell that is known to be damaged, that is not of the type on which the
+collection agrees, or whose field has changed since the export, raises ConflictError.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import re
 from contextlib import suppress
+from decimal import Decimal
 from typing import Any, Final
 
 from psdb.tools.transfer.cells import forms, kinds
-from psdb.tools.transfer.errors import Problem, excerpt
-from psdb.tools.transfer.importing.rows import TableRow, stored_field
+from psdb.tools.transfer.cells.inference import type_flag
+from psdb.tools.transfer.cells.stored_types import read_as, shows_type
+from psdb.tools.transfer.errors import ConflictError, Problem, excerpt
+from psdb.tools.transfer.importing.matching import TableRow
+from psdb.tools.transfer.importing.reader import CheckedInput
 from psdb.tools.transfer.tables.columns import Column
 from psdb.tools.transfer.tables.field_paths import FieldPath, value_at
+from psdb.tools.transfer.workbooks.export_record import ExportRecord, digest
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_query.describe import type_name
 
-_PLACEHOLDERS: Final = (kinds.Kind.BLANK, kinds.Kind.MISSING)
+_SCIENTIFIC: Final = re.compile(r"\d(?:[.,](\d+))?E\+(?:1[1-9]|[2-9]\d)")
+"""A spreadsheet shows a number of twelve digits or more in this form."""
+_DIGITS: Final = re.compile(r"\+?[0-9]+(?:\.[0-9]+)?")
+_OVERWRITE: Final = "export again and repeat the edit, or add --overwrite to write every cell"
 
 
 class Merger:
     """Edits documents in memory.
-
-    Args:
-        sample: Stored documents, which show the type of each column.
 
     Attributes:
         warnings: The first change of type in each column.
         inferred: The columns in which an inferred type was used, whose warnings therefore apply.
     """
 
-    def __init__(self, columns: Sequence[Column], sample: Iterable[Document]) -> None:
-        self._columns = columns
+    def __init__(self, checked: CheckedInput, record: ExportRecord | None) -> None:
+        self._columns, self._record = checked.columns, record
+        self._is_strict = checked.options.parse_grace == "stop" and not checked.options.basic_types
         self.warnings: dict[str, Problem] = {}
         self.inferred: set[str] = set()
-        examples: list[dict[type, Any]] = [{} for _ in columns]
         self._paths: dict[str, FieldPath] = {}
-        for document in sample:
-            for column, by_type in zip(columns, examples, strict=True):
-                path, value = stored_field(document, column)
+        for column in self._columns:
+            for path, value in map(column.find, checked.sample):
                 if value is not MISSING and not any(type(key) is int for key in path):
-                    self._paths.setdefault(column.name, path)
-                if _shows_type(value):
-                    by_type.setdefault(type(value), value)
-        self._typical = [next(iter(one.values())) if len(one) == 1 else MISSING for one in examples]
+                    self._paths[column.name] = path
+                    break
+
+    def was_deleted(self, row: TableRow) -> bool:
+        """Return whether a row without a stored document was exported, and has not been edited."""
+        exported = self._record.find(row.cells) if self._record else {}
+        if not all(self._is_exported(row.cells[index], old) for index, old in exported.items()):
+            cause = "the row was edited, but its document has been deleted or has another key"
+            raise ConflictError(f"{cause}; {_OVERWRITE}", row.line)
+        return bool(exported)
 
     def apply(self, row: TableRow, document: Document, *, is_new: bool) -> list[FieldPath]:
         """Change a document to agree with a row, and return the paths that have changed."""
         changed, cleared = [], []
-        for index, column in enumerate(self._columns):
-            cell, value = row.cells[index], row.values[index]
-            if cell is MISSING:
+        for index, (column, cell, value) in enumerate(zip(self._columns, *row[1:], strict=True)):
+            path, stored = column.find(document)
+            is_declared = column.declared is not None and column.declared.parse is not None
+            if cell is MISSING or (type(cell) is str and cell == stored and not is_declared):
                 continue
-            path, stored = stored_field(document, column)
             if stored is MISSING:
                 path = self._paths.get(column.name, path)
             if column.is_sparse and cell == "":
                 if type(stored) not in (dict, list) and not forms.is_cell_of(cell, stored):
-                    cleared.append(path)
+                    cleared += [path] * self._may_write(row, index, stored)
                 continue
             if cell == "" and (value is MISSING or (not is_new and forms.is_cell_of(cell, stored))):
                 continue
-            if column.declared is None or column.declared.parse is None:
-                value = self._read(row, index, stored)
-            if not order.identical(value, stored):
+            if not is_declared and not order.identical(value, stored):
+                value = self._read(column, cell, value, stored)
+            if not order.identical(value, stored) and self._may_write(row, index, stored):
+                self._check(row.line, column, cell, value, stored)
                 changed.append(_assign(document, path, value))
         return changed + [_remove(document, path) for path in reversed(cleared)]
 
-    def _read(self, row: TableRow, index: int, stored: Any) -> Any:
-        column, cell, inferred = self._columns[index], row.cells[index], row.values[index]
+    def _read(self, column: Column, cell: Any, inferred: Any, stored: Any) -> Any:
         if stored is not MISSING and forms.is_cell_of(cell, stored):
             return stored
-        like = stored if _shows_type(stored) else self._typical[index]
-        if like is not MISSING and cell != "":
-            with suppress(*forms.PARSE_ERRORS):
-                value = _parse(column, cell, like)
-                self._check_zeros(row, column, stored, value)
-                # A spreadsheet rewrites 19.90 as 19.9.
-                return (
-                    stored if type(value) is type(stored) and order.equal(value, stored) else value
-                )
-        if like is MISSING:
-            self.inferred.add(column.profile.name)
-        elif type_name(inferred) != type_name(like) and (cell != "" or like is stored):
-            self._warn(
-                row,
-                column,
-                f"{excerpt(cell)} in column {excerpt(column.name)} is not of the stored type, "
-                f"{type_name(like)}, and becomes {type_name(inferred)}; correct it, or choose a "
-                "type with --columnType",
-            )
+        if not shows_type(stored) or cell == "":
+            return inferred
+        with suppress(*forms.PARSE_ERRORS):
+            was_escaped = type(stored) is str and forms.escape_formula(stored, True) != stored
+            cell = forms.unescape_formula(cell) if was_escaped else column.unescape(cell)
+            value = read_as(cell, stored, column.type.decimal, column.type.date_order)
+            # A spreadsheet rewrites 19.90 as 19.9.
+            return stored if type(value) is type(stored) and order.equal(value, stored) else value
         return inferred
 
-    def _check_zeros(self, row: TableRow, column: Column, stored: Any, value: Any) -> None:
-        """Warn if a spreadsheet has probably taken a stored string for a number."""
-        if type(stored) is str and type(value) is str and kinds.classify(value) in kinds.ANY_NUMBER:
-            with suppress(ValueError):
-                if float(value) == float(stored) or "E+" in value:
-                    self._warn(
-                        row,
-                        column,
-                        f"{excerpt(value)} in column {excerpt(column.name)} replaces "
-                        f"{excerpt(stored)}; a spreadsheet drops such digits in CSV, but not in "
-                        ".xlsx",
-                    )
+    def _is_exported(self, cell: Any, exported: str) -> bool:
+        return cell is MISSING or bool(self._record and digest(cell, self._record.uuid) == exported)
 
-    def _warn(self, row: TableRow, column: Column, message: str) -> None:
-        self.warnings.setdefault(column.name, Problem(row.line, message))
+    def _may_write(self, row: TableRow, index: int, stored: Any) -> bool:
+        """Return False for an unedited cell that differs because the database has changed."""
+        exported = self._record.find(row.cells).get(index) if self._record else None
+        if exported is None:
+            return True
+        is_edited = not self._is_exported(row.cells[index], exported)
+        if self._is_exported(forms.worksheet_cell(stored), exported):
+            return is_edited or self._columns[index].declared is not None
+        if is_edited:
+            cause = f"column {excerpt(self._columns[index].name)} was edited, but the database has "
+            cause += f"changed it to {excerpt(forms.format_cell(stored))} since the export"
+            raise ConflictError(f"{cause}; {_OVERWRITE}", row.line)
+        return False
+
+    def _check(self, line: int, column: Column, cell: Any, value: Any, stored: Any) -> None:
+        """Stop before a damaged cell is written, and report a change of type."""
+        subject = f"{excerpt(cell)} in column {excerpt(column.name)}"
+        old, like = forms.format_cell(stored), stored if shows_type(stored) else column.like
+        if kinds.is_error(cell) and not (column.declared and value == cell):
+            remedy = "correct it, or add --parseGrace skipField to omit such cells"
+            raise ConflictError(f"{subject} is an error of the spreadsheet; {remedy}", line)
+        if column.declared:
+            return
+        if _has_lost_digits(forms.cell_text(cell), old, like):
+            flag = type_flag(column.profile, "string" if type(like) is str else "auto")
+            raise ConflictError(
+                f"{subject} has lost digits{f' of {excerpt(old)}' if old else ''}, as when a "
+                f"spreadsheet opens a CSV file; edit an .xlsx export, or {flag} to write it",
+                line,
+            )
+        if like is MISSING:
+            self.inferred.add(column.profile.name)
+        elif value is not None and (cell != "" or like is stored) and _changes_type(value, like):
+            cause = f"{subject} is not of the stored type, {type_name(like)}"
+            remedy = "correct it, or choose a type with --columnType"
+            if self._is_strict and _changes_type(value, column.like):
+                raise ConflictError(f"{cause}; {remedy} or a --parseGrace", line)
+            message = f"{cause}, and becomes {type_name(value)}; {remedy}"
+            self.warnings.setdefault(column.name, Problem(line, message))
 
     def prune(self, document: Document) -> bool:
         """Remove the fields that have no column, as a replacement does; return whether any had."""
-        paths = {stored_field(document, column)[0] for column in self._columns} | {("_id",)}
+        if self._record and self._record.has_all_columns:
+            return False  # those fields were not exported, so no edit has removed them
+        paths = {column.find(document)[0] for column in self._columns} | {("_id",)}
         return _prune(document, paths)
 
 
-def _shows_type(value: Any) -> bool:
-    if type(value) is str:
-        return len(value) > 8 or kinds.classify(value) not in _PLACEHOLDERS
-    return value is not None and value is not MISSING
+def _changes_type(value: Any, like: Any) -> bool:
+    types = {type(value), type(like)}
+    return like is not MISSING and len(types) > 1 and not types <= forms.NUMBER_TYPES
 
 
-def _parse(column: Column, cell: Any, like: Any) -> Any:
-    text = forms.cell_text(cell)
-    if type(like) in forms.NUMBER_TYPES and type(cell) is str:
-        if kinds.classify(text) not in (
-            *kinds.NUMBERS[column.decimal or "."],
-            kinds.Kind.NOT_FINITE,
-            kinds.Kind.CODE,
-        ):
-            raise ValueError(text)
-        text = column.number_text(text)
-    elif forms.is_formula(like, forms.format_cell(like)) and type(cell) is str:
-        text = forms.unescape_formula(text)
-    return forms.parse_like(text, like)
+def _has_lost_digits(new: str, old: str, like: Any) -> bool:
+    """Return whether a cell is what a spreadsheet makes of a code or of a long number."""
+    scientific = _SCIENTIFIC.fullmatch(new)
+    if scientific and (type(like) is str or isinstance(like, int)):
+        return True
+    new = new.replace(",", ".")
+    if not (_DIGITS.fullmatch(old) and (scientific or _DIGITS.fullmatch(new))):
+        return False
+    if Decimal(new) == Decimal(old):
+        return type(like) is str and len(new) < len(old)
+    # Excel cuts a number after 15 digits, and other programs round it.
+    digits = len(scientific[1] or "") + 1 if scientific else 15
+    unit = Decimal(10) ** (Decimal(old).adjusted() + 1 - digits)
+    return (
+        abs(Decimal(new) - Decimal(old)) < unit
+        and not Decimal(new) % unit
+        and (bool(scientific) or type(like) is not float)
+    )
 
 
 def _assign(document: Document, path: FieldPath, value: Any) -> FieldPath:

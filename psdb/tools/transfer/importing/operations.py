@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections import deque
+from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import islice, takewhile
 from typing import Any, Final
 
 from pymongo import DeleteOne, InsertOne, ReplaceOne, UpdateOne
 from pymongo.collection import Collection
 
-from psdb.tools.transfer.errors import Problem, TransferError
-from psdb.tools.transfer.importing.matching import Matcher, key_value, read_raw
+from psdb.tools.transfer.cells.inference import type_flag
+from psdb.tools.transfer.errors import ConflictError, Problem, TransferError, excerpt
+from psdb.tools.transfer.importing.matching import Matcher, TableRow, key_value
 from psdb.tools.transfer.importing.merging import Merger
 from psdb.tools.transfer.importing.reader import CheckedInput, size_error
-from psdb.tools.transfer.importing.rows import TableRow
 from psdb.tools.transfer.options import WriteOptions
-from psdb.tools.transfer.raw_documents import encode_document, raw_document
+from psdb.tools.transfer.raw_documents import collection_uuid, encode_document, raw_document
+from psdb.tools.transfer.spool import in_blocks
 from psdb.tools.transfer.tables.field_paths import FieldPath, dotted, value_at
+from psdb.tools.transfer.workbooks.export_record import ExportRecord
 from psdb_base.collection_definitions import write_options
 from psdb_base.documents import order
-from psdb_base.documents.values import Document
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 
 _BATCH_DOCUMENTS: Final = 1000
@@ -48,7 +52,7 @@ class Batch:
 def document_batches(checked: CheckedInput, options: WriteOptions) -> Iterator[Batch]:
     """Yield the operations that do not depend on the stored documents."""
     batch, size = Batch(), 0
-    for line, raw in checked.documents():
+    for line, raw in checked.spool:
         try:
             operation = _operation(raw, options)
         except TransferError as error:
@@ -70,19 +74,37 @@ def document_batches(checked: CheckedInput, options: WriteOptions) -> Iterator[B
 class TableMerge:
     """Yields the operations that make the stored documents agree with a table.
 
-    Each batch must be written before the next one is requested.
+    Each batch must be written before the next one is requested, because a key may be repeated.
+    The constructor therefore rehearses the merge, so that a conflict precedes the first write.
     """
 
     def __init__(
         self, collection: Collection[Any], checked: CheckedInput, options: WriteOptions
     ) -> None:
-        self._checked = checked
-        self._options = options
-        self._matcher = Matcher(collection, checked.columns, options.upsert_fields)
-        # The stored documents of a batch are in memory, and may be far larger than its rows.
-        sample, self._group_rows = _sample(collection)
-        self._merger = Merger(checked.columns, sample)
-        self._blank_ids: set[bytes] = set()
+        self._checked, self._options = checked, options
+        sample = [] if options.mode == "delete" else checked.sample
+        self._matcher = Matcher(collection, checked.columns, options.upsert_fields, sample)
+        by_key = self._matcher.key_columns
+        self._keys = [index for key in options.upsert_fields for index in by_key[key]]
+        record = None
+        if (
+            checked.table
+            and checked.table.export_record
+            and not (options.overwrite or options.drop)
+        ):
+            uuid, rows = checked.table.export_record
+            if uuid == collection_uuid(collection):
+                headings = [column.heading for column in checked.columns]
+                record = ExportRecord(uuid, rows, headings, [by_key["_id"], self._keys])
+        self._merger = Merger(checked, record)
+        self._blank_ids: dict[bytes, int] = {}
+        self._unchanged = 0
+        """The number of rows before the first batch with a write, which need no second look."""
+        if options.mode != "delete":
+            batches = self._batches(0, is_empty=options.drop)
+            for batch in takewhile(lambda one: not (one.lines or one.rejected), batches):
+                self._unchanged += batch.unchanged
+            deque(batches, maxlen=0)
 
     def warnings(self) -> list[Problem]:
         by_column = self._checked.type_warnings
@@ -90,23 +112,52 @@ class TableMerge:
         return sorted([*inferred, *self._merger.warnings.values()])
 
     def __iter__(self) -> Iterator[Batch]:
-        for rows in _groups(self._checked.rows(), self._group_rows):
-            batch = Batch()
+        yield Batch(unchanged=self._unchanged)
+        if self._unchanged < self._checked.count:
+            yield from self._batches(self._unchanged)
+
+    def _groups(self, start: int, *, is_empty: bool) -> Iterator[tuple[list[TableRow], int]]:
+        """Yield the rows to compare, and the number of others that equal their documents."""
+        checked = self._checked
+        # The stored documents of a group are in memory, and may be far larger than its rows.
+        stored_size = max(map(len, map(bson_codec.encode, checked.sample)), default=0) // 8
+        rows = islice(zip(checked.spool, checked.cells or (), strict=True), start, None)
+        for block in in_blocks(rows, lambda row: len(row[0][1]) + stored_size):
+            documents = bson_codec.decode_all([raw for (_, raw), _ in block])
+            is_exact = checked.sample and not is_empty and self._options.mode != "delete"
+            same = self._matcher.stored_bson(documents) if is_exact else ()
+            others = [
+                TableRow(
+                    line,
+                    [MISSING if cell is None else cell for cell in cells],
+                    [value_at(document, column.path) for column in checked.columns],
+                )
+                for ((line, raw), cells), document in zip(block, documents, strict=True)
+                if raw not in same
+            ]
+            yield others, len(block) - len(others)
+
+    def _batches(self, start: int, *, is_empty: bool = False) -> Iterator[Batch]:
+        for rows, unchanged in self._groups(start, is_empty=is_empty):
+            batch = Batch(unchanged=unchanged)
             deleted: set[int] = set()
-            for row, candidates in zip(rows, self._matcher.candidates(rows), strict=True):
+            matches = [[]] * len(rows) if is_empty else self._matcher.candidates(rows)
+            for row, candidates in zip(rows, matches, strict=True):
                 stored = next((one for one in candidates if id(one) not in deleted), None)
                 if stored is not None and self._is_claimed(row, stored):
                     stored = None
                 try:
-                    if stored is None:
-                        batch.add(row.line, self._for_new(row))
-                    elif self._options.mode == "delete":
+                    if self._options.mode == "delete":
                         deleted.add(id(stored))
-                        batch.add(row.line, DeleteOne(self._identity(stored)))
-                    elif operation := self._for_stored(row, stored):
+                        batch.add(row.line, stored and self._for_stored(row, stored))
+                    elif (
+                        operation := self._for_stored(row, stored) if stored else self._for_new(row)
+                    ):
                         batch.add(row.line, operation)
                     else:
                         batch.unchanged += 1
+                except ConflictError:
+                    raise
                 except TransferError as error:
                     batch.rejected.append(Problem(row.line, str(error)))
                     yield batch
@@ -117,52 +168,35 @@ class TableMerge:
         """Only the first row with a blank `_id` is the document whose `_id` is null or empty."""
         if not self._matcher.has_blank_id(row) or list(self._options.upsert_fields) != ["_id"]:
             return False
-        key = order.key(stored["_id"])
-        is_claimed = key in self._blank_ids
-        self._blank_ids.add(key)
-        return is_claimed
+        return self._blank_ids.setdefault(order.key(stored["_id"]), row.line) != row.line
 
     def _for_new(self, row: TableRow) -> Any:
+        if self._merger.was_deleted(row):
+            return None
+        for index in self._keys:
+            column, cell = self._checked.columns[index], row.cells[index]
+            is_new_id = cell == "" and column.path[0] == "_id"
+            if column.type.is_nullable and cell in column.profile.placeholders and not is_new_id:
+                raise ConflictError(
+                    f"the key {excerpt(column.name)} has no value, but {excerpt(cell)}; correct "
+                    f"it, or {type_flag(column.profile, 'auto')} to match it as text",
+                    row.line,
+                )
         document: Document = {}
         self._merger.apply(row, document, is_new=True)
         return _operation(bson_codec.encode(document), self._options, is_row=True)
 
     def _for_stored(self, row: TableRow, stored: Document) -> Any:
-        identity = self._identity(stored)
+        # The key is included because it may be the shard key, and `_id` is unique per shard.
+        keys = {path: key_value(stored, path) for path in ("_id", *self._options.upsert_fields)}
+        if self._options.mode == "delete":
+            return DeleteOne(_filter(keys))
         changed = self._merger.apply(row, stored, is_new=False)
         if self._options.mode == "merge":
-            return UpdateOne(identity, _update(stored, changed)) if changed else None
+            return UpdateOne(_filter(keys), _update(stored, changed)) if changed else None
         if self._merger.prune(stored) or changed:
-            return ReplaceOne(identity, encode_document(stored))
+            return ReplaceOne(_filter(keys), encode_document(stored))
         return None
-
-    def _identity(self, stored: Document) -> Any:
-        """The key is included because it may be the shard key, and `_id` is unique per shard."""
-        return _filter(
-            {path: key_value(stored, path) for path in ("_id", *self._options.upsert_fields)}
-        )
-
-
-def _sample(collection: Collection[Any]) -> tuple[list[Document], int]:
-    """Return the first documents, and the number of such documents that fit into a batch."""
-    documents, size = [], 0
-    for raw in read_raw(collection, {}, _BATCH_DOCUMENTS):
-        documents.append(bson_codec.decode(raw))
-        size += len(raw)
-        if size > _BATCH_BYTES:
-            return documents, len(documents)
-    return documents, _BATCH_DOCUMENTS
-
-
-def _groups(rows: Iterable[TableRow], count: int) -> Iterator[list[TableRow]]:
-    group, size = [], 0
-    for row in rows:
-        group.append(row)
-        size += row.size
-        if len(group) == count or size > _BATCH_BYTES // 8:
-            yield group
-            group, size = [], 0
-    yield group
 
 
 def _operation(raw: bytes, options: WriteOptions, *, is_row: bool = False) -> Any:

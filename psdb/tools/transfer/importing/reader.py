@@ -5,45 +5,39 @@ from __future__ import annotations
 import io
 import re
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from pathlib import Path
-from typing import BinaryIO, Final, TypeVar
+from typing import Any, BinaryIO, Final, TypeVar
 
-from psdb.tools.transfer import importing
+from pymongo import ReadPreference
+from pymongo.collection import Collection
+from pymongo.errors import OperationFailure
+
+from psdb.tools.transfer import importing, parquet
 from psdb.tools.transfer.errors import Problem, TransferError, UsageError, listing
 from psdb.tools.transfer.extended_json.reader import JsonReader
-from psdb.tools.transfer.importing.rows import TableRow, decode_row, encode_cells
 from psdb.tools.transfer.options import ReadOptions
-from psdb.tools.transfer.sources import Source, first_bytes, open_source
-from psdb.tools.transfer.spool import DocumentSpool
+from psdb.tools.transfer.raw_documents import read_raw
+from psdb.tools.transfer.sources import TEXT_FORMATS, Source, first_bytes, open_source, read_text
+from psdb.tools.transfer.spool import Spool, in_blocks
 from psdb.tools.transfer.tables.columns import Column
 from psdb.tools.transfer.tables.delimited_reader import open_delimited
 from psdb.tools.transfer.tables.reader import TableReader
-from psdb.tools.transfer.tables.table import Table
-from psdb.tools.transfer.text_encoding import (
-    SAMPLE_BYTES,
-    detect_encoding,
-    encoding_label,
-    read_text,
-)
+from psdb.tools.transfer.tables.table import Row, Table
 from psdb.tools.transfer.workbooks.reader import is_workbook, open_workbook
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
+from psdb_base.text_files import detect_encoding, encoding_label
 
 T = TypeVar("T")
 
-_SUFFIXES: Final = {
-    ".csv": "csv",
-    ".json": "json",
-    ".jsonl": "json",
-    ".ndjson": "json",
-    ".tab": "tsv",
-    ".tsv": "tsv",
-}
+_SAMPLE_BYTES: Final = 4096
+_SAMPLE_DOCUMENTS: Final = 1000
+_SAMPLE_DOCUMENT_BYTES: Final = 8 * 1024 * 1024
 _CLEARLY_JSON: Final = re.compile(r'(?:\[\s*)?\{\s*"[^"\n]*"\s*:')
 _PROBABLY_JSON: Final = re.compile(r"$|\{|\[\s*(?:$|[\]\[{])|//|/\*|```json")
 _TABLES: Final = ("CSV or TSV", "a workbook")
@@ -51,6 +45,7 @@ _OPTION_SCOPES: Final = {
     "array_index_fields": ("--useArrayIndexFields", _TABLES),
     "column_types": ("--columnType", _TABLES),
     "columns_have_types": ("--columnsHaveTypes", _TABLES),
+    "date_order": ("--dateOrder", _TABLES),
     "decimal": ("--decimal", _TABLES),
     "delimiter": ("--delimiter", ("CSV or TSV",)),
     "encoding": ("--encoding", ("CSV or TSV", "JSON")),
@@ -63,7 +58,8 @@ _OPTION_SCOPES: Final = {
     "literal_names": ("--literalNames", _TABLES),
     "sheet": ("--sheet", ("a workbook",)),
     "skip_lines": ("--skipLines", _TABLES),
-    "unescape_formulas": ("--unescapeFormulas", ("CSV or TSV",)),
+    "totals": ("--totals", _TABLES),
+    "unescape_formulas": ("--unescapeFormulas or --noUnescapeFormulas", ("CSV or TSV",)),
 }
 """The flag of each format-specific option, and the inputs to which it applies."""
 
@@ -73,24 +69,29 @@ class CheckedInput:
     """An input that has been read completely.
 
     Attributes:
+        spool: The line number and the BSON of each document.
         errors: The documents that are damaged or too large. The others can still be loaded.
         damaged_lines: Those of the errors whose documents are not in the spool.
         columns: The columns of a table.
         remarks: Further phrases of the summary.
         cells: The cells of a table's rows, if `ReadOptions.keep_cells` is set.
+        sample: For a table, the first documents of the collection.
         type_warnings: With `cells`, the warnings that apply only if a column's inferred type is
             used, by column.
     """
 
-    spool: DocumentSpool
+    spool: Spool[tuple[int, bytes]]
+    options: ReadOptions
     description: list[str] = field(default_factory=list)
     columns: list[Column] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
     warnings: list[Problem] = field(default_factory=list)
     errors: list[Problem] = field(default_factory=list)
     damaged_lines: list[Problem] = field(default_factory=list)
-    cells: DocumentSpool | None = None
-    type_warnings: dict[str, list[Problem]] = field(default_factory=dict)
+    table: Table | None = None
+    cells: Spool[Any] | None = None
+    sample: list[Document] = field(default_factory=list)
+    type_warnings: dict[str, set[Problem]] = field(default_factory=dict)
 
     @property
     def count(self) -> int:
@@ -99,7 +100,7 @@ class CheckedInput:
     @property
     def column_types(self) -> dict[str, str]:
         """The name of each column's type. The elements of an array are one column, `a[]`."""
-        return {one.profile.name: (one.declared or one.inferred).name for one in self.columns}
+        return {one.profile.name: one.type.name for one in self.columns}
 
     @property
     def summary(self) -> str:
@@ -111,16 +112,8 @@ class CheckedInput:
         start = ", ".join([*self.description, f"{self.count:,} document(s)"])
         return "; ".join([start, *types, *self.remarks])
 
-    def rows(self) -> Iterator[TableRow]:
-        for (line, raw), (_, cells) in zip(self.spool, self.cells or (), strict=True):
-            yield decode_row(line, cells, raw, self.columns)
-
-    def documents(self) -> Iterator[tuple[int, bytes]]:
-        """Yield the line number and the BSON of each document."""
-        return iter(self.spool)
-
     def preview(self, count: int) -> list[Document]:
-        return [bson_codec.decode(raw) for _, raw in islice(self.documents(), count)]
+        return [bson_codec.decode(raw) for _, raw in islice(self.spool, count)]
 
 
 @contextmanager
@@ -128,16 +121,18 @@ def read_input(
     source: BinaryIO | Path,
     options: ReadOptions,
     *,
+    collection: Collection[Any] | None = None,
     name: str = "",
     size_limit: int | None = None,
-    on_progress: Callable[[int, int], None] | None = None,
+    on_progress: Callable[[int, int], None] = lambda _done, _total: None,
 ) -> Iterator[CheckedInput]:
     """Read and check a whole input. The documents are available until the block ends.
 
     Args:
+        collection: The destination, whose types take precedence in a table.
         name: The file name of a stream, whose extension is a hint at the format.
         size_limit: The maximum size of a stream or of decompressed data, in bytes.
-        on_progress: Called with the bytes read and the total. A table is read twice.
+        on_progress: Called with the bytes read and the total.
 
     Raises:
         TransferError: The input is malformed or ambiguous, or the options do not apply to it.
@@ -146,50 +141,49 @@ def read_input(
         raise UsageError("incompatible options: --fields and --headerline; give only one")
     if options.literal_names and options.array_index_fields:
         raise UsageError("incompatible options: --literalNames and --useArrayIndexFields")
-    with (
-        DocumentSpool() as spool,
-        DocumentSpool() if options.keep_cells else nullcontext() as cells,
-    ):
-        checked = CheckedInput(spool)
+    with Spool[tuple[int, bytes]]() as spool, Spool[Any]() as cells:
+        checked = CheckedInput(spool, options, cells=cells if options.keep_cells else None)
         with ExitStack() as stack:
             name = source.name if isinstance(source, Path) else name
             opened = open_source(stack, source, name, size_limit)
-            _Checker(opened, options, checked, cells, on_progress).run()
+            _Checker(opened, options, checked, collection, on_progress).run()
         yield checked
 
 
+@dataclass
 class _Checker:
     """Reads a source with the reader for its format and fills in a `CheckedInput`."""
 
-    def __init__(
-        self,
-        source: Source,
-        options: ReadOptions,
-        checked: CheckedInput,
-        cells: DocumentSpool | None,
-        on_progress: Callable[[int, int], None] | None,
-    ) -> None:
-        self._source = source
-        self._options = options
-        self._checked = checked
-        self._cells = cells
-        self._on_progress = on_progress
-        self._size = source.file.seek(0, io.SEEK_END)
+    _source: Source
+    _options: ReadOptions
+    _checked: CheckedInput
+    _collection: Collection[Any] | None
+    _on_progress: Callable[[int, int], None]
 
     def run(self) -> None:
         file, checked = self._source.file, self._checked
+        self._size = file.seek(0, io.SEEK_END)
         if self._options.format == "psdb":
             self._read_data_file()
         elif is_workbook(file):
             self._check_options("a workbook")
-            self._read_table(open_workbook(file, self._options))
+            with open_workbook(file, self._options) as table:
+                self._read_table(table)
+        elif first_bytes(file).startswith(parquet.SIGNATURE):
+            self._check_options("Parquet")
+            self._read_sample()
+            rows = parquet.reader.read_parquet(file, checked.sample, checked.warnings)
+            self._spool(self._with_progress(rows))
+            checked.description = ["Parquet"]
         else:
             self._read_text()
+        if checked.table is None:
+            checked.cells = None
         if self._source.compression:
             checked.description.insert(1, self._source.compression)
         if not checked.count:
             checked.warnings.append(Problem(None, "the input contains no documents"))
-        checked.warnings.sort(key=lambda warning: warning.line or 0)
+        checked.warnings.sort(key=lambda warning: (warning.line or 0, warning.message))
 
     def _read_data_file(self) -> None:
         self._check_options("a data file")
@@ -200,7 +194,7 @@ class _Checker:
 
     def _read_text(self) -> None:
         file, options = self._source.file, self._options
-        start = first_bytes(file, SAMPLE_BYTES)
+        start = first_bytes(file, _SAMPLE_BYTES)
         encoding = options.encoding or detect_encoding(start)
         text = start.decode(encoding, "ignore").lstrip("\ufeff \t\r\n")
         text_format = options.format or self._format_of(text)
@@ -223,12 +217,12 @@ class _Checker:
             return "json"
         if re.match(r"<(?:[!?]|html|table)", start, re.IGNORECASE):
             raise TransferError("the input is HTML or XML; save it as JSON, CSV or .xlsx")
-        if self._source.suffix in _SUFFIXES:
-            return _SUFFIXES[self._source.suffix]
+        if self._source.suffix in TEXT_FORMATS:
+            return TEXT_FORMATS[self._source.suffix]
         if options.header_line or options.fields or options.delimiter:
             return "csv"
-        if not start and self._source.suffix in (".ods", ".xls", ".xlsx"):
-            raise TransferError("the workbook file is empty; check its source")
+        if not start and self._source.suffix in (".ods", ".parquet", ".xls", ".xlsx"):
+            raise TransferError("the file is empty; check its source")
         is_json = options.json_array or options.legacy or _PROBABLY_JSON.match(start)
         return "json" if is_json else None
 
@@ -239,8 +233,9 @@ class _Checker:
                 raise UsageError(f"cannot use {flag} when the input is {kind}; omit it")
 
     def _read_json(self, encoding: str) -> None:
+        options = self._options
         with read_text(self._source.file, encoding, newline=None) as text:
-            reader = JsonReader(text, legacy=self._options.legacy)
+            reader = JsonReader(text, legacy=options.legacy, has_decimals=not options.basic_types)
             if self._options.json_array and not reader.is_array:
                 raise TransferError("the input does not begin with '['; omit --jsonArray")
             self._spool(self._with_progress(reader))
@@ -249,39 +244,59 @@ class _Checker:
         self._checked.warnings = list(reader.warnings.values())
 
     def _read_table(self, table: Table) -> None:
-        observed = replace(table, rows=lambda: self._with_progress(table.rows()))
-        reader = TableReader(observed, self._options)
+        """Reading and converting each count as half of the progress."""
         checked = self._checked
-        self._spool(reader if self._cells is None else _spool_cells(reader, self._cells))
-        checked.description, checked.remarks = reader.description(), reader.nesting()
-        checked.columns, checked.warnings = reader.columns, reader.warnings()
-        if self._cells is None:
-            checked.warnings += chain.from_iterable(reader.type_warnings().values())
-        else:
-            checked.cells, checked.type_warnings = self._cells, reader.type_warnings()
+        self._read_sample()
+        checked.table = replace(table, rows=self._with_progress(table.rows, 0.5))
+        with Spool[Row]() as rows:
+            reader = TableReader(checked.table, self._options, rows, checked.sample)
+            for documents, cells in reader.blocks():
+                self._spool(documents)
+                if checked.cells:
+                    checked.cells.append(list(cells))
+                self._on_progress(
+                    int(self._size * (1 + checked.count / rows.count) / 2), self._size
+                )
+        checked.description, checked.remarks = reader.description(), reader.remarks()
+        checked.columns, checked.type_warnings = reader.columns, reader.inference.warnings
+        checked.warnings += chain(
+            reader.warnings, *[] if checked.cells else checked.type_warnings.values()
+        )
+
+    def _read_sample(self) -> None:
+        checked, size = self._checked, 0
+        if self._collection is None or (self._options.basic_types and not checked.cells):
+            return
+        primary = self._collection.with_options(read_preference=ReadPreference.PRIMARY)
+        try:
+            for raw in read_raw(primary, {}, _SAMPLE_DOCUMENTS):
+                checked.sample.append(bson_codec.decode(raw))
+                if (size := size + len(raw)) > _SAMPLE_DOCUMENT_BYTES:
+                    break
+        except OperationFailure as error:
+            if error.code != Code.UNAUTHORIZED:
+                raise
+            message = "without the privilege to read the collection, stored types are not kept"
+            checked.warnings.append(Problem(None, message))
+            checked.cells = None
 
     def _spool(self, documents: Iterable[tuple[int, bytes]]) -> None:
         checked = self._checked
-        for line, raw in documents:
-            try:
-                bson_codec.check_depth(raw, NESTING_STORED_MAX)
-            except MongoError as error:
-                raise TransferError(f"{error.message}; flatten the document", line) from error
-            checked.spool.append(line, raw)
-            if error_message := size_error(raw):
-                checked.errors.append(Problem(line, error_message))
+        for block in in_blocks(documents, lambda document: len(document[1])):
+            checked.spool.append(block)
+            for line, raw in block:
+                try:
+                    bson_codec.check_depth(raw, NESTING_STORED_MAX)
+                except MongoError as error:
+                    raise TransferError(f"{error.message}; flatten the document", line) from error
+                if error_message := size_error(raw):
+                    checked.errors.append(Problem(line, error_message))
 
-    def _with_progress(self, items: Iterable[T]) -> Iterator[T]:
+    def _with_progress(self, items: Iterable[T], share: float = 1) -> Iterator[T]:
         for count, item in enumerate(items, 1):
-            if self._on_progress is not None and count % 1024 == 0:
-                self._on_progress(self._source.file.tell(), self._size)
+            if count % 1024 == 0:
+                self._on_progress(int(self._source.file.tell() * share), self._size)
             yield item
-
-
-def _spool_cells(reader: TableReader, cells: DocumentSpool) -> Iterator[tuple[int, bytes]]:
-    for line, raw, row in reader.with_cells():
-        cells.append(line, encode_cells(row))
-        yield line, raw
 
 
 def size_error(raw: bytes) -> str | None:

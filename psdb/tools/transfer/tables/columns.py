@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
+from typing import Any
 
 from psdb.tools.transfer.cells.column_profile import ColumnProfile
 from psdb.tools.transfer.cells.declared_types import (
@@ -14,7 +16,6 @@ from psdb.tools.transfer.cells.declared_types import (
 )
 from psdb.tools.transfer.cells.forms import unescape_formula
 from psdb.tools.transfer.cells.inference import ColumnType
-from psdb.tools.transfer.cells.kinds import NUMBERS, classify, normalize_number
 from psdb.tools.transfer.errors import Problem, TransferError, UsageError, excerpt
 from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.tables.field_paths import (
@@ -23,7 +24,10 @@ from psdb.tools.transfer.tables.field_paths import (
     check_paths,
     element_columns,
     field_path,
+    find_field,
+    value_at,
 )
+from psdb_base.documents.values import MISSING, Document
 
 
 @dataclass
@@ -31,13 +35,15 @@ class Column:
     """A column.
 
     Attributes:
+        position: The index of its cell in a row.
         heading: The name as the file has it.
         is_sparse: It holds an array or its elements, so a blank cell means that there is no value.
         profile: Shared by the columns of one array, so that its elements get one type.
         is_literal: `--literalNames` applies.
-        decimal: The decimal separator of its numbers, if it is known.
+        like: A value of the type that the field has in the collection, or `MISSING`.
     """
 
+    position: int
     heading: str
     name: str
     path: FieldPath
@@ -45,16 +51,21 @@ class Column:
     declared: DeclaredType | None
     is_sparse: bool
     is_literal: bool
-    inferred: ColumnType = ColumnType("text", str)  # noqa: RUF009 -- a tuple is immutable
-    decimal: str | None = None
+    unescape: Callable[[Any], Any]
+    like: Any = MISSING
+    type: ColumnType = ColumnType("text", str)  # noqa: RUF009 -- a tuple is immutable
     mismatches: int = 0
     first_mismatch: Problem | None = None
 
-    def number_text(self, text: str) -> str:
-        """Rewrite a number in Python's syntax, if it is one with this column's separator."""
-        if self.decimal is None or classify(text) not in NUMBERS[self.decimal]:
-            return text
-        return normalize_number(text, self.decimal)
+    def find(self, document: Document) -> tuple[FieldPath, Any]:
+        """Return the column's path in a stored document, and its value or `MISSING`."""
+        value = value_at(document, self.path)
+        if value is MISSING and not self.is_literal:
+            for name in (self.heading, unescape_formula(self.heading), self.name):
+                path, value = find_field(document, name)
+                if path:
+                    return path, value
+        return self.path, value
 
     def name_warning(self) -> str | None:
         if self.is_literal:
@@ -72,15 +83,13 @@ class Column:
         return None
 
 
-def make_columns(
-    headings: Sequence[str], options: ReadOptions, *, have_types: bool
-) -> list[Column | None]:
-    """Return a column for each heading, or None for a blank one."""
-    if options.unescape_formulas:
-        headings = list(map(unescape_formula, headings))
+def make_columns(headings: Sequence[str], options: ReadOptions, *, is_text: bool) -> list[Column]:
+    """Return a column for each heading that is not blank."""
+    unescape = partial(unescape_formula, rule=options.unescape_formulas if is_text else False)
+    headings = list(map(unescape, headings))
     typed = [
         split_heading(text)
-        if text and (have_types or (options.columns_may_have_types and has_type(text)))
+        if text and (options.columns_have_types or (options.is_seed and has_type(text)))
         else (heading, None)
         for heading, text in zip(headings, map(str.strip, headings), strict=True)
     ]
@@ -88,10 +97,9 @@ def make_columns(
     elements = set() if options.literal_names else element_columns(names)
     arrays = {name[:end] for name in elements for end, mark in enumerate(name) if mark in ".["}
     profiles: dict[str, ColumnProfile] = {}
-    columns: list[Column | None] = []
-    for name, (heading, type_text) in zip(names, typed, strict=True):
+    columns = []
+    for at, (name, (heading, type_text)) in enumerate(zip(names, typed, strict=True)):
         if not name.strip():
-            columns.append(None)
             continue
         group = array_name(name) if name in elements else name
         given = options.column_types
@@ -103,25 +111,25 @@ def make_columns(
             )
         profile = profiles.setdefault(group, ColumnProfile(group))
         declared = None if type_text is None else declared_type(type_text)
-        is_sparse = name in elements or name in arrays
+        is_sparse, is_literal = name in elements or name in arrays, options.literal_names
         columns.append(
-            Column(heading, name, path, profile, declared, is_sparse, options.literal_names)
+            Column(at, heading, name, path, profile, declared, is_sparse, is_literal, unescape)
         )
     return columns
 
 
-def check_columns(columns: Sequence[Column | None], options: ReadOptions, line: int | None) -> None:
+def check_columns(columns: Sequence[Column], options: ReadOptions, line: int | None) -> None:
     """Raise TransferError if names collide, or `--columnType` names an unknown column."""
     positions: dict[str, int] = {}
-    for position, column in enumerate(columns, 1):
-        if column is not None and positions.setdefault(column.name, position) != position:
+    for column in columns:
+        position = column.position + 1
+        if positions.setdefault(column.name, position) != position:
             raise TransferError(
                 f"columns {positions[column.name]} and {position} have the same name, "
                 f"{excerpt(column.name)}; rename one, or name all columns with --fields",
                 line,
             )
-    named = [column for column in columns if column is not None]
-    known = {"*", *positions, *(column.profile.name for column in named)}
+    known = {"*", *positions, *(column.profile.name for column in columns)}
     for name in options.column_types.keys() - known:
         raise UsageError(f"--columnType names {excerpt(name)}, which is not a column")
-    check_paths(((column.name, column.path) for column in named if not column.is_sparse), line)
+    check_paths(((column.name, column.path) for column in columns if not column.is_sparse), line)

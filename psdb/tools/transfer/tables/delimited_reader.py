@@ -12,12 +12,13 @@ from typing import BinaryIO, Final
 
 from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.options import ReadOptions
+from psdb.tools.transfer.sources import read_text
 from psdb.tools.transfer.tables.delimiters import detect_delimiter
 from psdb.tools.transfer.tables.header import SAMPLE_ROWS
 from psdb.tools.transfer.tables.table import Row, Table
-from psdb.tools.transfer.text_encoding import encoding_label, read_text
 from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.possessive import any_number_of
+from psdb_base.text_files import encoding_label
 
 _LINE_CHARACTERS_MAX: Final = 4 * DOCUMENT_BYTES_MAX
 _SAMPLE_CHARACTERS: Final = 1024 * 1024
@@ -39,8 +40,8 @@ def open_delimited(file: BinaryIO, encoding: str, default: str, options: ReadOpt
         description.append(f"delimiter {delimiter!r}")
     elif not _has_valid_quoting(lines()):
         description.append("no quoting")
-        return Table(lambda: _unquoted_rows(lines(), skip), description, delimiter)
-    return Table(lambda: _quoted_rows(lines(), skip, delimiter), description, delimiter)
+        return Table(_unquoted_rows(lines(), skip), description, delimiter)
+    return Table(_quoted_rows(lines(), skip, delimiter), description, delimiter)
 
 
 def _lines(file: BinaryIO, encoding: str, skip: int) -> Iterator[str]:

@@ -8,7 +8,8 @@ from typing import Final
 
 from psdb.tools.transfer.cells.forms import cell_text
 from psdb.tools.transfer.cells.kinds import ANY_NUMBER, Kind, classify
-from psdb.tools.transfer.errors import excerpt
+from psdb.tools.transfer.errors import Problem, TransferError, excerpt
+from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.tables.table import Row, is_blank
 
 SAMPLE_ROWS: Final = 200
@@ -17,8 +18,11 @@ _NUMERIC: Final = re.compile(r"\s*[-+]?[\d.,]+\s*")
 _YEAR: Final = re.compile(r"(?:1[6-9]|2[01])\d\d")
 _VALUE: Final = re.compile(
     r"\d{4}-\d\d-\d\d.*|\S+@\S+\.\w+|https?://\S+|\d+(?:\.\d+){3}|(?i:true|false)"
+    r"|\d\d?(?::\d\d){1,2}"
 )
-_VALUE_KINDS: Final = ANY_NUMBER | {Kind.CODE, Kind.HEX_ID, Kind.LOCAL_DATE, Kind.OBJECT_ID}
+_VALUE_KINDS: Final = frozenset(
+    {Kind.FORMATTED, Kind.HEX_ID, Kind.OBJECT_ID, Kind.SHORT_DATE, Kind.TEXT_DATE}
+)
 
 
 def find_header(rows: Sequence[Row]) -> int:
@@ -43,31 +47,49 @@ def find_header(rows: Sequence[Row]) -> int:
     return start if start < len(rows) and not _is_numeric(rows[start]) else 0
 
 
-def doubt_about_header(rows: Sequence[Row], *, is_required: bool) -> str | None:
-    """Return a warning if the first row, which is taken for the header, may be a title or data."""
+def check_header(rows: Sequence[Row], options: ReadOptions) -> list[Problem]:
+    """Stop if the first row, which is taken for the header, is data, and warn if it may be."""
     line, cells = rows[0]
     names = [cell_text(cell).strip() for cell in cells]
     first = next(filter(None, names), "")
+    is_detected = options.skip_lines is None
     # A title above a single column cannot be distinguished from its header.
-    if first.startswith(("# ", "```")) or (sum(map(bool, names)) == 1 and " " in first):
-        return (
-            f"{excerpt(first)} is taken for a column name; if it is a title, add --skipLines {line}"
-        )
-    if is_required or first == "_id":
-        return None
+    is_title = first.startswith(("# ", "```")) or (sum(map(bool, names)) == 1 and " " in first)
+    if is_detected and is_title and classify(first) is not Kind.TEXT_DATE:
+        remedy = f"if it is a title, add --skipLines {line}"
+        return [Problem(line, f"{excerpt(first)} is taken for a column name; {remedy}")]
+    if options.header_line or first == "_id":
+        return []
+    # Files that were concatenated repeat their header.
+    values, all_fit = [], all(row != cells for _, row in rows[1:]) or not is_text(rows[0])
     for index, name in enumerate(names):
-        below = [cell_text(cells[index]).strip() for _, cells in rows[1:] if index < len(cells)]
-        if name and _is_data(name, below):
-            remedy = "if the table has no header, give --fields"
-            return f"{excerpt(name)} is taken for a column name; {remedy}"
-    return None
+        column = (cell_text(row[index]).strip() for _, row in rows[1:] if index < len(row))
+        below = [cell for cell in column if cell and classify(cell) is not Kind.MISSING]
+        if name and classify(name) is not Kind.MISSING:
+            all_fit &= not below or _form(name) in set(map(_form, below))
+            values += [name] * _is_data(name, below)
+    if values and all_fit:
+        raise TransferError(
+            f"the first row looks like data, such as {excerpt(values[0])}; name the columns with "
+            "--fields, or add --headerline if it is the header",
+            line,
+        )
+    remedy = "is taken for a column name; if the table has no header, give --fields"
+    return [Problem(line, f"{excerpt(name)} {remedy}") for name in values[:is_detected]]
 
 
 def _is_data(name: str, below: list[str]) -> bool:
     if _YEAR.fullmatch(name):  # years name columns, unless the column holds years
         return bool(below) and all(map(_YEAR.fullmatch, below))
-    is_repeated = len(name) > 1 and name in below
-    return is_repeated or classify(name) in _VALUE_KINDS or bool(_VALUE.fullmatch(name))
+    return _form(name) != "text" or (len(name) > 1 and name in below)
+
+
+def _form(text: str) -> str:
+    """Return the type of a cell, as far as it distinguishes a value from a name."""
+    kind = classify(text)
+    if kind in ANY_NUMBER or kind in (Kind.CODE, Kind.NOT_FINITE):
+        return "number"
+    return "value" if kind in _VALUE_KINDS or _VALUE.fullmatch(text) else "text"
 
 
 def is_text(row: Row) -> bool:

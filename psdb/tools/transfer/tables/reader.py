@@ -1,229 +1,265 @@
-"""Converts a table to documents in two passes: one infers the column types, one converts rows."""
+"""Converts a table to documents, in blocks of rows and a column at a time.
+
+A column's type depends on all of its cells. The input is therefore read into a spool while its
+columns are profiled, and the spool is converted afterwards.
+"""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
-from datetime import datetime
-from itertools import islice, zip_longest
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, islice, zip_longest
 from typing import Any, Final
 
-from bson.datetime_ms import DatetimeMS
-
-from psdb.tools.transfer.cells.declared_types import DeclaredType
-from psdb.tools.transfer.cells.forms import PARSE_ERRORS, cell_text, unescape_formula
-from psdb.tools.transfer.cells.inference import TypeInference
+from psdb.tools.transfer.cells.column_profile import ColumnProfile
+from psdb.tools.transfer.cells.forms import PARSE_ERRORS, cell_text
+from psdb.tools.transfer.cells.inference import TypeInference, type_flag
+from psdb.tools.transfer.cells.kinds import is_error
+from psdb.tools.transfer.cells.stored_types import typical_value
 from psdb.tools.transfer.errors import Problem, TransferError, excerpt, listing
 from psdb.tools.transfer.options import ReadOptions
+from psdb.tools.transfer.spool import Spool, in_blocks
 from psdb.tools.transfer.tables.columns import Column, check_columns, make_columns
 from psdb.tools.transfer.tables.field_paths import set_path
-from psdb.tools.transfer.tables.header import SAMPLE_ROWS, doubt_about_header, find_header
-from psdb.tools.transfer.tables.table import Row, Table, is_blank
+from psdb.tools.transfer.tables.header import SAMPLE_ROWS, check_header, find_header
+from psdb.tools.transfer.tables.table import Row, Table, is_blank, row_size
+from psdb.tools.transfer.tables.totals import find_totals
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 
-_NOT_DATA: Final = re.compile(r"(?i:(?:grand |sub)?totals?|sum):?|```.*")
-_SKIP_FIELD: Final = object()
 _SKIP_ROW: Final = object()
 
 
 class TableReader:
-    """Yields each row's line number and BSON. The constructor runs the first pass."""
+    """The constructor reads the table and decides its types; `blocks` converts it.
 
-    def __init__(self, table: Table, options: ReadOptions) -> None:
-        self._table = table
-        self._options = options
-        self._warnings = list(table.warnings)
+    Args:
+        spool: Receives the rows.
+        sample: Stored documents, whose types take precedence over inferred ones.
+    """
+
+    def __init__(
+        self, table: Table, options: ReadOptions, spool: Spool[Row], sample: Sequence[Document]
+    ) -> None:
+        self._table, self._options, self._spool, self._sample = table, options, spool, sample
+        self.warnings = list(table.warnings)
         self._header_line: int | None = None
         self._title_rows = 0
-        self._is_fenced = False  # copied from Markdown together with its code fence
-        headings = list(options.fields) or self._read_header()
-        self._columns = make_columns(headings, options, have_types=options.columns_have_types)
-        self._profile_columns()
-        check_columns(self._columns, options, self._header_line)
-        self._inference = TypeInference(
-            (column.profile for column in self.columns), table.delimiter, options.decimal
-        )
-        types = {}
-        for column in self.columns:
-            if message := column.name_warning():
-                self._warnings.append(Problem(self._header_line, message))
-            if column.declared is None:
-                if column.profile.name not in types:
-                    types[column.profile.name] = self._inference.infer(column.profile)
-                column.inferred = types[column.profile.name]
-            column.decimal = (
-                options.decimal
-                or column.inferred.decimal
-                or self._inference.declared_separator(column.profile)
-            )
-
-    @property
-    def columns(self) -> list[Column]:
-        return [column for column in self._columns if column is not None]
+        self._totals: set[int] = set()
+        headings, rows = (options.fields, table.rows) if options.fields else self._read_header()
+        self.columns = make_columns(headings, options, is_text=table.delimiter is not None)
+        for block in in_blocks(rows, row_size):
+            spool.append(block)
+            self._profile(block)
+        check_columns(self.columns, options, self._header_line)
+        self.warnings += [
+            Problem(self._header_line, text) for one in self.columns if (text := one.name_warning())
+        ]
+        self._decide_types()
+        if options.totals != "keep" and any("total" in one.profile.traits for one in self.columns):
+            self._check_totals()
+        if options.totals != "keep" and self.columns:
+            if label := self.columns[0].profile.traits.get("not data"):
+                message = f"the row {excerpt(label.cell)} is imported; delete it if it is not data"
+                self.warnings.append(Problem(label.line, message))
 
     def description(self) -> list[str]:
         phrases = list(self._table.description)
-        if self._inference.uses_decimal_comma:
+        if any(one.type.name == "number" and one.type.decimal == "," for one in self.columns):
             phrases.append("decimal comma")
         if self._header_line is not None:
             phrases.append(f"header on line {self._header_line}{self._header_remark()}")
-        return phrases
+        return phrases + [f"{len(self._totals)} row(s) of totals skipped"] * bool(self._totals)
 
     def _header_remark(self) -> str:
         if self._title_rows:
             return f" ({self._title_rows} title row(s) skipped; --skipLines 0 keeps them)"
         # Above a column of another type, a name is recognizable as one.
-        is_all_text = all(one.inferred.name == "text" and not one.declared for one in self.columns)
-        if is_all_text and not self._options.header_line:
+        if all(one.type.name == "text" for one in self.columns) and not self._options.header_line:
             return " (if there is none, give --fields)"
         return ""
 
-    def nesting(self) -> list[str]:
-        """Return the phrase of the summary that names the columns of embedded fields."""
-        names = list(dict.fromkeys(one.profile.name for one in self.columns if one.path[1:]))
-        return [f"nested: {listing(names)} (--literalNames keeps the names)"] if names else []
+    def remarks(self) -> list[str]:
+        """Return the phrases of the summary that name the nested columns, and stored types."""
+        nested = list({one.profile.name: 0 for one in self.columns if one.path[1:]})
+        stored = list({one.profile.name: 0 for one in self.columns if one.like is not MISSING})
+        phrases = [f"nested: {listing(nested)} (--literalNames keeps the names)"] * bool(nested)
+        return phrases + [f"types of the collection: {listing(stored)}"] * bool(stored)
 
-    def type_warnings(self) -> dict[str, list[Problem]]:
-        """Return the doubts about inferred types, by column."""
-        return self._inference.warnings
+    # Reading
 
-    def warnings(self) -> list[Problem]:
-        """Return the other warnings of both passes."""
-        warnings = list(self._warnings)
-        for column in self.columns:
-            if column.first_mismatch is not None:
-                line, message = column.first_mismatch
-                action = f"{self._options.parse_grace} applied to {column.mismatches} value(s)"
-                warnings.append(Problem(line, f"{message}; {action}"))
-        return warnings
-
-    # First pass
-
-    def _read_header(self) -> list[str]:
-        sample = list(islice(self._table.rows(), SAMPLE_ROWS))
+    def _read_header(self) -> tuple[list[str], Iterator[Row]]:
+        sample = list(islice(self._table.rows, SAMPLE_ROWS))
         if not sample:
             raise TransferError("the input is empty: it has no header line; check its source")
         if self._options.skip_lines is None:
             self._title_rows = find_header(sample)
-        self._is_fenced = self._title_rows > 0 and str(sample[0][1][0]).startswith("```")
         self._header_line, cells = sample[self._title_rows]
-        if self._options.skip_lines is None:
-            rows = sample[self._title_rows :]
-            if doubt := doubt_about_header(rows, is_required=self._options.header_line):
-                self._warnings.append(Problem(self._header_line, doubt))
-        return list(map(cell_text, cells))
+        self.warnings += check_header(sample[self._title_rows :], self._options)
+        rows: Iterator[Row] = chain(sample[self._title_rows + 1 :], self._table.rows)
+        if self._title_rows and str(sample[0][1][0]).startswith("```"):
+            rows = (row for row in rows if row[1] != ["```"])  # copied from Markdown with its fence
+        return list(map(cell_text, cells)), rows
 
-    def _data_rows(self) -> Iterator[Row]:
-        skipped = 0 if self._header_line is None else self._title_rows + 1
-        rows: Iterator[Row] = islice(self._table.rows(), skipped, None)
-        if self._options.unescape_formulas:
-            rows = ((line, list(map(unescape_formula, cells))) for line, cells in rows)
-        return (row for row in rows if row[1] != ["```"]) if self._is_fenced else rows
+    def _profile(self, block: list[Row]) -> None:
+        lines, rows = zip(*block, strict=True)
+        named = {column.position: column for column in self.columns}
+        for position, cells in enumerate(zip_longest(*rows)):
+            if position in named:
+                named[position].profile.add(lines, cells)
+            elif filled := [at for at, cell in enumerate(cells) if not is_blank(cell)]:
+                self._add_column(position, lines[filled[0]], cells[filled[0]]).add(lines, cells)
 
-    def _profile_columns(self) -> None:
-        columns, has_warned = self._columns, False
-        for line, cells in self._data_rows():
-            if len(cells) > len(columns):
-                columns += [None] * (len(cells) - len(columns))
-            for index, cell in enumerate(cells):
-                column = columns[index]
-                if column is None:
-                    if is_blank(cell):
-                        continue
-                    column = columns[index] = self._unnamed_column(index, line, cell)
-                column.profile.add(line, cell)
-            if not has_warned and type(cells[0]) is str and _NOT_DATA.fullmatch(cells[0]):
-                has_warned = True
-                message = f"the row {excerpt(cells[0])} is imported; delete it if it is not data"
-                self._warnings.append(Problem(line, message))
-
-    def _unnamed_column(self, index: int, line: int, cell: Any) -> Column:
+    def _add_column(self, position: int, line: int, cell: Any) -> ColumnProfile:
         """Name a column as mongoimport does, unless its value suggests a misread table."""
-        if self._header_line is not None and index > 0:
+        if self._header_line is not None and position > 0:
             raise TransferError(
-                f"column {index + 1} has the value {excerpt(cell)} but no name in the header on "
+                f"column {position + 1} has the value {excerpt(cell)} but no name in the header on "
                 f"line {self._header_line}; name the column, quote cells that contain the "
                 "delimiter, or locate the header with --skipLines",
                 line,
             )
-        name = f"field{index}"
-        message = f"column {index + 1} has no name and becomes {name}; name it, or give --fields"
-        self._warnings.append(Problem(line, message))
-        (column,) = filter(None, make_columns([name], self._options, have_types=False))
-        return column
+        name = f"field{position}"
+        message = f"column {position + 1} has no name and becomes {name}; name it, or give --fields"
+        self.warnings.append(Problem(line, message))
+        heading = f"{name}.auto()" if self._options.columns_have_types else name
+        is_text = self._table.delimiter is not None
+        (column,) = make_columns([""] * position + [heading], self._options, is_text=is_text)
+        self.columns = sorted([*self.columns, column], key=lambda one: one.position)
+        column.profile.placeholders.add("")  # the earlier blocks
+        return column.profile
 
-    # Second pass
+    def _decide_types(self) -> None:
+        groups: dict[ColumnProfile, list[Column]] = {}
+        for column in self.columns:
+            groups.setdefault(column.profile, []).append(column)
+        self.inference = TypeInference(groups, self._table.delimiter, self._options)
+        for profile, group in groups.items():
+            like = typical_value(one.find(stored)[1] for stored in self._sample for one in group)
+            for one in group:
+                one.like = MISSING if one.declared else like
+                one.type = self.inference.decide(profile, one.declared, one.like)
 
-    def __iter__(self) -> Iterator[tuple[int, bytes]]:
-        return ((line, raw) for line, raw, _ in self._convert(keep_cells=False))
+    def _check_totals(self) -> None:
+        for line, label in find_totals(self._spool, self.columns):
+            if self._options.totals == "stop":
+                raise TransferError(
+                    f"the row {excerpt(label)} holds the sums of other rows; delete it, or add "
+                    "--totals skip or --totals keep",
+                    line,
+                )
+            self._totals.add(line)
+        if self._totals:  # their labels have made columns of numbers or dates look like text
+            profiles = {one.profile: ColumnProfile(one.profile.name) for one in self.columns}
+            for column in self.columns:
+                column.profile = profiles[column.profile]
+            for block in self._row_blocks():
+                self._profile(block)
+            self._decide_types()
 
-    def with_cells(self) -> Iterator[tuple[int, bytes, list[Any]]]:
-        """Also yield the cell of each column, or None if it is absent or to be ignored."""
-        return self._convert(keep_cells=True)
+    def _row_blocks(self) -> Iterator[list[Row]]:
+        blocks = self._spool.blocks()
+        return filter(None, ([row for row in b if row[0] not in self._totals] for b in blocks))
 
-    def _convert(self, *, keep_cells: bool) -> Iterator[tuple[int, bytes, list[Any]]]:
-        for line, cells in self._data_rows():
-            document = self._document(line, cells)
-            if document is None:
-                continue
+    # Converting
+
+    def blocks(self) -> Iterator[tuple[list[tuple[int, bytes]], Iterable[Sequence[Any]]]]:
+        """Yield lines with their BSON, and their cells; None is one that is absent or ignored."""
+        names = [column.name for column in self.columns]
+        is_flat = all(len(one.path) == 1 and not one.is_sparse for one in self.columns)
+        for block in self._row_blocks():
+            lines, rows = zip(*block, strict=True)
+            table = dict(enumerate(zip_longest(*rows)))
+            cells = [list(table.get(one.position, [None] * len(lines))) for one in self.columns]
+            self._has_gaps = False
+            values = [self._values(c, lines, v) for c, v in zip(self.columns, cells, strict=True)]
+            documents: list[Any]
+            if is_flat and not self._has_gaps:
+                documents = [dict(zip(names, row)) for row in zip(*values)]  # noqa: B905 -- faster
+            else:
+                documents = list(map(self._document, lines, zip(*values, strict=True)))
             try:
-                raw = bson_codec.encode(document)
+                raws = bson_codec.encode_plain([one for one in documents if one is not None])
             except MongoError as error:
-                raise TransferError(f"{error.message}; correct the header", line) from error
-            if keep_cells:
-                cells = [cell for column, cell in zip_longest(self._columns, cells) if column]
-            yield line, raw, cells
+                raise TransferError(f"{error.message}; correct the header", lines[0]) from error
+            kept = [at for at, one in enumerate(documents) if one is not None]
+            yield (
+                [(lines[at], raw) for at, raw in zip(kept, raws, strict=True)],
+                map(list(zip(*cells, strict=True)).__getitem__, kept),
+            )
+        for column in self.columns:
+            if column.first_mismatch is not None:
+                line, message = column.first_mismatch
+                action = f"{self._options.parse_grace} applied to {column.mismatches} value(s)"
+                self.warnings.append(Problem(line, f"{message}; {action}"))
 
-    def _document(self, line: int, cells: list[Any]) -> dict[str, Any] | None:
-        """Convert a row, and replace the cells that are to be ignored with None."""
-        document: dict[str, Any] = {}
-        ignore_blanks = self._options.ignore_blanks
-        for index, (column, cell) in enumerate(zip(self._columns, cells, strict=False)):
-            if column is None:
-                continue
-            # A row that was added to an export has no `_id` yet.
-            if cell == "" and (ignore_blanks or column.is_sparse or column.path[0] == "_id"):
-                cells[index] = None if ignore_blanks else cell
-                continue
-            if column.declared is None:
-                value = column.inferred.convert(cell)
-            else:
-                value = self._parse_declared(column, column.declared, line, cell)
-                if value is _SKIP_ROW:
-                    return None
-                if value is _SKIP_FIELD:
-                    cells[index] = None
-                    continue
-            if type(value) is datetime:
-                value = DatetimeMS(value)
-            if len(column.path) == 1 and not column.is_sparse:
+    def _document(self, line: int, values: Sequence[Any]) -> Document | None:
+        document: Document = {}
+        for column, value in zip(self.columns, values, strict=True):
+            if value is _SKIP_ROW:
+                return None
+            if value is not MISSING and len(column.path) == 1 and not column.is_sparse:
                 document[column.name] = value
-            else:
+            elif value is not MISSING:
                 set_path(document, column.path, value, line, pad=column.is_sparse)
         return document
 
-    def _parse_declared(self, column: Column, declared: DeclaredType, line: int, cell: Any) -> Any:
-        if declared.parse is None:
-            return self._inference.per_cell(line, cell)
-        if type(cell) is datetime and declared.name == "date":
-            return cell
-        text = cell_text(cell)
-        if type(cell) is str and declared.name in ("decimal", "double", "int32", "int64"):
-            text = column.number_text(text)
-        try:
-            return declared.parse(text)
-        except PARSE_ERRORS:
-            message = f"{excerpt(cell)} in column {excerpt(column.name)} is not a valid"
-            message += f" {declared.name}"
-        if not text.strip() and self._options.columns_may_have_types:
-            return _SKIP_FIELD  # a seed has no --ignoreBlanks
-        grace = self._options.parse_grace
-        if grace == "stop":
+    def _values(self, column: Column, lines: Sequence[int], cells: list[Any]) -> list[Any]:
+        """Convert a block of a column, and replace the cells that are to be ignored with None."""
+        options, convert = self._options, column.type.convert
+        special: dict[Any, Any] = {None: MISSING}
+        for cell in column.profile.placeholders if column.type.is_nullable else ():
+            special[cell] = cell if column.path[0] == "_id" else None
+        # A row that was added to an export has no `_id` yet.
+        if options.ignore_blanks or column.is_sparse or column.path[0] == "_id":
+            special[""] = MISSING
+        if options.keep_cells and options.parse_grace in ("skipField", "skipRow"):
+            for cell in filter(is_error, column.profile.placeholders.intersection(cells)):
+                special[cell] = self._mismatch(column, lines, cells, cell)
+        is_escaped = "apostrophe" in column.profile.traits
+
+        def value_of(cell: Any) -> Any:
+            try:
+                return convert(column.unescape(cell) if is_escaped else cell)
+            except TransferError as error:
+                raise TransferError(error.cause, lines[cells.index(cell)]) from None
+            except PARSE_ERRORS:
+                special[cell] = self._mismatch(column, lines, cells, cell)
+                return special[cell]
+
+        if self._table.delimiter is None:  # as keys, 1, 1.0 and True would be the same
+            values = [special[cell] if cell in special else value_of(cell) for cell in cells]
+        elif convert is str and not is_escaped:
+            values = list(map(special.get, cells, cells))
+        else:
+            known = {cell: value_of(cell) for cell in dict.fromkeys(cells) if cell not in special}
+            values = list(map((known | special).__getitem__, cells))
+        omitted = {cell for cell, value in special.items() if value in (MISSING, _SKIP_ROW)}
+        if not omitted.isdisjoint(cells):
+            self._has_gaps = True
+            if (column.is_sparse or column.path[0] == "_id") and not options.ignore_blanks:
+                omitted.discard("")
+            cells[:] = [None if cell in omitted else cell for cell in cells]
+        return values
+
+    def _mismatch(self, column: Column, lines: Sequence[int], cells: list[Any], cell: Any) -> Any:
+        """Return the value of a cell that is not of its column's declared or stored type."""
+        options, line = self._options, lines[cells.index(cell)]
+        if is_blank(cell) and column.declared and options.is_seed:
+            return MISSING  # a seed has no --ignoreBlanks
+        message = f"{excerpt(cell)} in column {excerpt(column.name)} is not "
+        if column.declared:
+            message += f"a valid {column.type.name}"
             remedy = "add --ignoreBlanks" if cell == "" else "correct it, or choose a --parseGrace"
-            raise TransferError(f"{message}; {remedy}", line)
-        column.mismatches += 1
+        else:
+            message += f"of the type that the field has in the collection, {column.type.name}"
+            remedy = f"correct it, or {type_flag(column.profile, 'string')} or another type"
+        if options.parse_grace == "stop":
+            if column.declared or not options.keep_cells:
+                raise TransferError(f"{message}; {remedy}", line)
+            return self.inference.per_cell(cell)  # a merge decides, by the row's own document
+        column.mismatches += cells.count(cell)
         column.first_mismatch = column.first_mismatch or Problem(line, message)
-        if grace == "autoCast":
-            return self._inference.per_cell(line, cell)
-        return _SKIP_ROW if grace == "skipRow" else _SKIP_FIELD
+        if options.parse_grace == "autoCast":
+            return self.inference.per_cell(cell)
+        return _SKIP_ROW if options.parse_grace == "skipRow" else MISSING

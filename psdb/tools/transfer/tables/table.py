@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias
+
+from msgspec import msgpack
 
 from psdb.tools.transfer.errors import Problem
 
@@ -14,19 +16,25 @@ Row: TypeAlias = tuple[int, list[Any]]
 
 @dataclass(frozen=True)
 class Table:
-    """A table that can be read repeatedly.
+    """A table that is being read.
 
     Attributes:
-        rows: Returns a new iterator over the rows that are not entirely blank.
+        rows: The rows that are not entirely blank.
         description: The detected format, as phrases for the summary.
         delimiter: None for a worksheet, whose cells already have types.
+        export_record: For an exported workbook, the UUID and the rows of `ExportRecord`.
     """
 
-    rows: Callable[[], Iterator[Row]]
+    rows: Iterator[Row]
     description: list[str]
     delimiter: str | None = None
     warnings: list[Problem] = field(default_factory=list)
+    export_record: tuple[str, list[str]] | None = None
 
 
 def is_blank(cell: Any) -> bool:
-    return type(cell) is str and not cell.strip()
+    return cell is None or (type(cell) is str and not cell.strip())
+
+
+def row_size(row: Row) -> int:
+    return len(msgpack.encode(row))

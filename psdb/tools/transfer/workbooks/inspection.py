@@ -1,257 +1,159 @@
-"""Scans the XML of an .xlsx or .ods file for its expanded size, and for what its reader omits."""
+"""Scans a worksheet for what python-calamine omits: errors, formats and missing results."""
 
 from __future__ import annotations
 
 import re
-import zipfile
-from array import array
-from collections.abc import Callable
+import sys
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
-from functools import cached_property
-from typing import Final
-from xml.parsers import expat
+from datetime import UTC, datetime, timedelta
+from itertools import product
+from typing import BinaryIO, Final
+from xml.etree import ElementTree
+from zipfile import ZipFile
 
-from psdb.tools.transfer.workbooks.limits import Extent, check_size
+from psdb_base import libraries
 
-Attributes = dict[str, str]
-
-_REFERENCE: Final = re.compile(r"([A-Za-z]{1,7})(\d+)")
-_ZERO_PADDED: Final = re.compile(r"0[-\\ 0]*0")
-_EPOCH_1900: Final = datetime(1899, 12, 30)  # noqa: DTZ001 -- BSON assumes UTC
-_CHUNK_BYTES: Final = 2**16
+RECORD_SHEET: Final = "psdb-export-1"
+"""See `export_record`."""
+_LIBREOFFICE_TYPE: Final = (
+    "{urn:org:documentfoundation:names:experimental:calc:xmlns:calcext:1.0}value-type"
+)
+_REFERENCE: Final = re.compile(r"([A-Z]+)(\d+)")
+_CONDITION: Final = re.compile(r"\[<=(\d+)\][^;]*;")
+_DECORATION: Final = re.compile(r"\[.*?\]|_.|;.*")
+"""A color, a locale, padding, and the sections for other values than positive numbers."""
+_ZERO_PADDED: Final = re.compile(r'(\\0|"0+"|(?=0.))([-\\" 0#]*[0#])')
+_SHOWN_PADDED: Final = re.compile(r"0[- \d]*\d")
 
 
 @dataclass
 class SheetNotes:
-    """What the values of a sheet do not show.
+    """What the reader misses. Each cell is given by its row and column, which count from 1.
 
     Attributes:
-        errors: The number of cells with an error such as `#DIV/0!`.
-        uncalculated: The number of formulas that have no valid result.
-        padded: The first row with a number that is displayed with leading zeros.
-        negative_numbers: The row, column and value of each negative number that has a style.
-        epoch: The day that has the number 0.
+        shown: The text of errors such as `#DIV/0!`, and of numbers with leading zeros.
+        uncalculated: The formulas that have no result.
+        early_dates: The date that a negative number would be. The reader takes it for a time.
     """
 
-    errors: int = 0
-    uncalculated: int = 0
-    first_uncalculated: int | None = None
-    padded: int | None = None
-    negative_numbers: array[float] = field(default_factory=lambda: array("d"))
-    epoch: datetime = _EPOCH_1900
-
-    @cached_property
-    def _days(self) -> dict[tuple[float, float], float]:
-        numbers = iter(self.negative_numbers)
-        return {(row, column): days for row, column, days in zip(*[numbers] * 3, strict=True)}
-
-    def early_date(self, row: int, column: int) -> datetime | None:
-        """Return the date of a cell before the epoch, which the reader takes for a time of day."""
-        days = self._days.get((row, column), 0)
-        if not (datetime.min - self.epoch).days <= days <= -1:  # noqa: DTZ901
-            return None
-        return self.epoch + timedelta(milliseconds=round(days * 86_400_000))
-
-    def add_uncalculated(self, row: int) -> None:
-        self.uncalculated += 1
-        self.first_uncalculated = self.first_uncalculated or row
+    shown: dict[tuple[int, int], str] = field(default_factory=dict)
+    uncalculated: list[tuple[int, int]] = field(default_factory=list)
+    early_dates: dict[tuple[int, int], datetime] = field(default_factory=dict)
 
 
-def _scan(
-    archive: zipfile.ZipFile,
-    member: str,
-    start: Callable[[str, Attributes], None],
-    end: Callable[[str], None] = lambda _tag: None,
-    text: Callable[[str], None] | None = None,
-) -> None:
-    """Stream the elements of a member to handlers, which get tags without their prefixes."""
-    parser = expat.ParserCreate()
-    parser.buffer_text = True
-    parser.StartElementHandler = lambda tag, attributes: start(tag.rpartition(":")[2], attributes)
-    parser.EndElementHandler = lambda tag: end(tag.rpartition(":")[2])
-    parser.CharacterDataHandler = text
-    with archive.open(member) as file:  # fails if the directory understates the size
-        while chunk := file.read(_CHUNK_BYTES):
-            parser.Parse(chunk, False)
-    parser.Parse(b"", True)
+def inspect_xls(file: BinaryIO, sheet: str) -> SheetNotes:
+    file.seek(0)
+    xlrd, notes = libraries.xlrd, SheetNotes()
+    settings = dict.fromkeys(("formatting_info", "ignore_workbook_corruption", "ragged_rows"), True)
+    book = xlrd.open_workbook(file_contents=file.read(), logfile=sys.stderr, **settings)
+    codes = [book.format_map[style.format_key].format_str or "" for style in book.xf_list]
+    for row, cells in enumerate(book.sheet_by_name(sheet).get_rows(), 1):
+        for column, cell in enumerate(cells, 1):
+            if cell.ctype == xlrd.XL_CELL_ERROR:
+                notes.shown[row, column] = xlrd.error_text_from_code[cell.value]
+            elif cell.ctype == xlrd.XL_CELL_TEXT and not cell.value:
+                notes.uncalculated.append((row, column))
+            elif cell.ctype == xlrd.XL_CELL_NUMBER:
+                if text := _padded(cell.value, codes[cell.xf_index]):
+                    notes.shown[row, column] = text
+    return notes
 
 
-def _count(text: str | None) -> int:
-    return int(text[:18]) if text and text.isdecimal() else 1
+def inspect_ods(file: BinaryIO, sheet: str) -> SheetNotes:
+    archive, notes, is_current, rows = ZipFile(file), SheetNotes(), False, range(1, 1)
+    for event, element in ElementTree.iterparse(archive.open("content.xml"), ("start", "end")):  # noqa: S314
+        if event == "start" and element.tag.endswith("}table"):
+            is_current, rows = _attributes(element).get("name") == sheet, range(1, 1)
+        elif event == "end" and element.tag.endswith("}table-row"):
+            rows, columns = _following(rows, element, "rows"), range(1, 1)
+            for cell in element if is_current else ():
+                columns, given = _following(columns, cell, "columns"), _attributes(cell)
+                text = cell.findtext("{*}p", "").strip()
+                if cell.get(_LIBREOFFICE_TYPE) == "error":
+                    error = text if text[:1] == "#" else "#VALUE!"
+                    notes.shown.update(dict.fromkeys(product(rows, columns), error))
+                elif given.get("value-type") == "float" and _SHOWN_PADDED.fullmatch(text):
+                    notes.shown.update(dict.fromkeys(product(rows, columns), text))
+                elif "formula" in given and not any("value" in name for name in given):
+                    notes.uncalculated += product(rows, columns)
+            element.clear()
+    return notes
 
 
-def inspect(archive: zipfile.ZipFile, kind: str) -> dict[str, SheetNotes]:
-    """Enforce the limits, and return the notes of each sheet by its name."""
-    check_size(sum(member.file_size for member in archive.infolist()))
-    if kind == "ODS":
-        ods = _OdsScanner()
-        _scan(archive, "content.xml", ods.start, ods.end, ods.text)
-        return ods.sheets
-    book = _XlsxBook(archive)
-    return {name: _XlsxScanner(book).run(archive, member) for name, member in book.sheets()}
+def inspect_xlsx(file: BinaryIO, sheet: str) -> SheetNotes:
+    archive = ZipFile(file)
+    members = {name.lower().replace("\\", "/"): name for name in archive.namelist()}
 
+    def find(part: str, path: str) -> list[dict[str, str]]:
+        content = archive.read(members[part]) if part in members else "<none/>"
+        return list(map(_attributes, ElementTree.fromstring(content).iterfind(path)))  # noqa: S314
 
-class _OdsScanner:
-    """The reader of .ods files loads all sheets at once, so they share one extent."""
+    def is_set(tag: str, name: str) -> bool:
+        return any(one.get(name) in ("1", "true") for one in find("xl/workbook.xml", tag))
 
-    def __init__(self) -> None:
-        self.sheets: dict[str, SheetNotes] = {}
-        self._notes = SheetNotes()
-        self._extent = Extent()
-        self._row = self._column = 0
-        self._row_copies = 1
-        self._copies = 0  # of the current cell; 0 outside a cell
-
-    def start(self, tag: str, attributes: Attributes) -> None:
-        if tag == "table" and not self._copies:
-            self._notes = self.sheets.setdefault(attributes.get("table:name", ""), SheetNotes())
-            self._extent.next_sheet()
-            self._row = 0
-        elif tag == "table-row":
-            self._row_copies = _count(attributes.get("table:number-rows-repeated"))
-            self._row, self._column = self._row + self._row_copies, 0
-        elif tag in ("table-cell", "covered-table-cell"):
-            self._start_cell(attributes)
-        elif self._copies:
-            self._extent.add_text(self._copies * _count(attributes.get("text:c")))
-
-    def _start_cell(self, attributes: Attributes) -> None:
-        columns = _count(attributes.get("table:number-columns-repeated"))
-        self._column += columns
-        has_value = any("value" in name for name in attributes)
-        if not has_value and "table:formula" not in attributes:
-            return  # empty cells pad every sheet to its maximum size
-        self._copies = columns * self._row_copies
-        self._extent.add_cell(self._row, self._column)
-        self._extent.add_repetition(self._copies)
-        for name in (
-            "office:string-value",
-            "office:date-value",
-            "office:time-value",
-            "table:formula",
-        ):
-            self.text(attributes.get(name, ""))
-        self._notes.errors += self._copies * (attributes.get("calcext:value-type") == "error")
-        if not has_value:
-            self._notes.add_uncalculated(self._row)
-
-    def end(self, tag: str) -> None:
-        if tag in ("table-cell", "covered-table-cell"):
-            self._copies = 0
-
-    def text(self, text: str) -> None:
-        self._extent.add_text(self._copies * len(text.encode()))
-
-
-class _XlsxBook:
-    """The parts of an .xlsx file that its sheets share."""
-
-    def __init__(self, archive: zipfile.ZipFile) -> None:
-        self._members = {name.lower().replace("\\", "/"): name for name in archive.namelist()}
-        self._sheets: list[tuple[str, str]] = []
-        self._targets: dict[str, str] = {}
-        self._padded_formats: set[str] = set()
-        self._in_cell_styles = False
-        self.padded_styles: list[bool] = []
-        self.string_sizes = array("Q")
-        self.needs_calculation = False
-        self.epoch = _EPOCH_1900
-        for name in ("workbook.xml", "_rels/workbook.xml.rels", "styles.xml"):
-            if member := self._members.get(f"xl/{name}"):
-                _scan(archive, member, self._start)
-        if member := self._members.get("xl/sharedstrings.xml"):
-            _scan(archive, member, self._start, text=self._string_text)
-
-    def sheets(self) -> list[tuple[str, str]]:
-        """Return the name and the archive member of each sheet."""
-        found = []
-        for name, relationship in self._sheets:
-            target = self._targets.get(relationship, "").lower().lstrip("/")
-            if member := self._members.get(target if target.startswith("xl/") else f"xl/{target}"):
-                found.append((name, member))
-        return found
-
-    def _start(self, tag: str, attributes: Attributes) -> None:
-        if tag == "si":
-            self.string_sizes.append(0)
-        elif tag == "sheet":
-            ids = [value for name, value in attributes.items() if name.split(":")[-1] == "id"]
-            self._sheets.append((attributes.get("name", ""), ids[-1] if ids else ""))
-        elif tag == "Relationship":
-            self._targets[attributes.get("Id", "")] = attributes.get("Target", "")
-        elif tag == "calcPr":
-            self.needs_calculation = attributes.get("fullCalcOnLoad") in ("1", "true")
-        elif tag == "workbookPr" and attributes.get("date1904") in ("1", "true"):
-            self.epoch = datetime(1904, 1, 1)  # noqa: DTZ001
-        elif tag == "numFmt" and _ZERO_PADDED.fullmatch(attributes.get("formatCode", "")):
-            self._padded_formats.add(attributes.get("numFmtId", ""))
-        elif tag in ("cellXfs", "cellStyleXfs"):
-            self._in_cell_styles = tag == "cellXfs"
-        elif tag == "xf" and self._in_cell_styles:
-            self.padded_styles.append(attributes.get("numFmtId") in self._padded_formats)
-
-    def _string_text(self, text: str) -> None:
-        if self.string_sizes:
-            self.string_sizes[-1] += len(text.encode())
-
-
-class _XlsxScanner:
-    def __init__(self, book: _XlsxBook) -> None:
-        self._book = book
-        self._notes = SheetNotes(epoch=book.epoch)
-        self._extent = Extent()
-        self._row = self._column = 0
-        self._cell: Attributes | None = None
-        self._tag = ""
-        self._value = ""
-        self._has_formula = self._has_content = False
-
-    def run(self, archive: zipfile.ZipFile, member: str) -> SheetNotes:
-        _scan(archive, member, self._start, self._end, self._text)
-        return self._notes
-
-    def _start(self, tag: str, attributes: Attributes) -> None:
-        self._tag = tag
-        if tag == "c":
-            self._cell, self._value = attributes, ""
-            self._has_formula = self._has_content = False
-            if reference := _REFERENCE.fullmatch(attributes.get("r", "")):
-                self._row, self._column = _count(reference[2]), 0
-                for letter in reference[1].upper():
-                    self._column = 26 * self._column + ord(letter) - ord("@")
-            else:
-                self._column += 1
-        elif tag == "row":
-            self._row = _count(attributes["r"]) if "r" in attributes else self._row + 1
-            self._column = 0
-        else:
-            self._has_content = True
-            self._has_formula |= tag == "f"
-
-    def _text(self, text: str) -> None:
-        if self._tag == "v" and len(self._value) < _CHUNK_BYTES:
-            self._value += text
-
-    def _end(self, tag: str) -> None:
-        self._tag = ""
-        if tag != "c" or self._cell is None or not self._has_content:
-            return
-        book, notes, kind, value = self._book, self._notes, self._cell.get("t", "n"), self._value
-        self._extent.add_cell(self._row, self._column)
-        if kind == "s":
-            index = _count(value) if value.isdecimal() else 0
-            self._extent.add_text(sum(book.string_sizes[index : index + 1]))
+    ids = {one["name"]: one["id"] for one in find("xl/workbook.xml", ".//{*}sheet")}
+    targets = {one["Id"]: one["Target"] for one in find("xl/_rels/workbook.xml.rels", "*")}
+    member = members["xl/" + targets[ids[sheet]].lower().lstrip("/").removeprefix("xl/")]
+    codes = {one["numFmtId"]: one["formatCode"] for one in find("xl/styles.xml", "{*}numFmts/*")}
+    styles = [codes.get(one.get("numFmtId", "")) for one in find("xl/styles.xml", "{*}cellXfs/*")]
+    layouts = {str(style): code for style, code in enumerate(styles) if code}
+    day_0 = (1904, 1, 1) if is_set("{*}workbookPr", "date1904") else (1899, 12, 30)
+    # A library that cannot calculate writes no result, or 0 and a request to recalculate.
+    placeholders = ("", "0") if is_set("{*}calcPr", "fullCalcOnLoad") else ()
+    notes = SheetNotes()
+    for place, cell in _xlsx_cells(archive, member):
+        parts = {child.tag.rpartition("}")[2]: child.text or "" for child in cell}
+        kind, value = cell.get("t", "n"), parts.get("v", "")
+        if "f" in parts and (value in placeholders or (not value and kind != "str")):
+            notes.uncalculated.append(place)
         elif kind == "e":
-            notes.errors += 1
-        elif kind == "n" and value and "s" in self._cell:
-            self._styled_number(value, _count(self._cell["s"]))
-        if self._has_formula and kind != "e":
-            if book.needs_calculation or (not value and kind != "str"):
-                notes.add_uncalculated(self._row)
+            notes.shown[place] = value
+        elif kind == "n" and value and (number := float(value)) >= 0:
+            if (code := layouts.get(cell.get("s", ""))) and (text := _padded(number, code)):
+                notes.shown[place] = text
+        elif kind == "n" and value and "s" in cell.attrib and -690_000 < float(value) <= -1:
+            elapsed = timedelta(milliseconds=round(float(value) * 86_400_000))
+            notes.early_dates[place] = datetime(*day_0, tzinfo=UTC) + elapsed
+    return notes
 
-    def _styled_number(self, value: str, style: int) -> None:
-        if any(self._book.padded_styles[style : style + 1]):
-            self._notes.padded = self._notes.padded or self._row
-        if value[0] == "-":
-            self._notes.negative_numbers.extend((self._row, self._column, float(value)))
+
+def _padded(number: float, code: str) -> str | None:
+    """Return the text of a number whose format has leading zeros, such as `000-00-0000`."""
+    if (condition := _CONDITION.match(code)) and number > int(condition[1]):
+        code = code[condition.end() :]
+    match = _ZERO_PADDED.fullmatch(_DECORATION.sub("", code))
+    if match is None or number < 0 or not number.is_integer():
+        return None
+    prefix, layout = (re.sub(r'[\\"]', "", part) for part in match.groups(""))
+    digits, shown = list(str(int(number))), ""
+    for mark in reversed(layout):
+        shown = (digits.pop() if digits and mark in "0#" else mark.strip("#")) + shown
+    return prefix + "".join(digits) + shown
+
+
+def _xlsx_cells(
+    archive: ZipFile, member: str
+) -> Iterator[tuple[tuple[int, int], ElementTree.Element]]:
+    row = 0
+    for _, element in ElementTree.iterparse(archive.open(member)):  # noqa: S314
+        if element.tag.rpartition("}")[2] == "row":
+            row, column = int(element.get("r", row + 1)), 0
+            for cell in element:
+                column += 1
+                if reference := _REFERENCE.fullmatch(cell.get("r", "").upper()):
+                    row, column = int(reference[2]), 0
+                    for letter in reference[1]:
+                        column = 26 * column + ord(letter) - ord("@")
+                yield (row, column), cell
+            element.clear()
+
+
+def _attributes(element: ElementTree.Element) -> dict[str, str]:
+    """Return the attributes by their names without a namespace."""
+    return {name.rpartition("}")[2]: value for name, value in element.items()}
+
+
+def _following(previous: range, element: ElementTree.Element, unit: str) -> range:
+    count = int(_attributes(element).get(f"number-{unit}-repeated", 1))
+    return range(previous.stop, previous.stop + count)

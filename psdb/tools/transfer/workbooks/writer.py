@@ -9,6 +9,8 @@ from typing import Any, BinaryIO, Final
 
 from psdb.tools.transfer.cells.forms import worksheet_cell
 from psdb.tools.transfer.errors import TransferError
+from psdb.tools.transfer.workbooks.export_record import digest
+from psdb.tools.transfer.workbooks.inspection import RECORD_SHEET
 from psdb_base import libraries
 from psdb_base.documents.values import MISSING
 
@@ -17,14 +19,20 @@ COLUMNS_MAX: Final = 16_384
 _CELL_CHARACTERS_MAX: Final = 32_767
 
 
-def write_workbook(rows: Iterable[Sequence[Any]], out: BinaryIO, *, has_header: bool) -> None:
-    """Write one sheet. Raises TransferError rather than truncate what the format cannot hold."""
+def write_workbook(
+    rows: Iterable[Sequence[Any]], out: BinaryIO, *, has_header: bool, uuid: str | None
+) -> None:
+    """Write one sheet. Raises TransferError rather than truncate what the format cannot hold.
+
+    With the collection's `uuid`, a hidden sheet records the cells; see `export_record`.
+    """
     with tempfile.TemporaryDirectory() as directory:
         settings = {"constant_memory": True, "tmpdir": directory, "use_zip64": True}
         workbook = libraries.xlsxwriter.Workbook(
             out, settings | {"default_date_format": "yyyy-mm-dd hh:mm:ss"}
         )
         sheet = workbook.add_worksheet()
+        record = workbook.add_worksheet(RECORD_SHEET) if uuid and has_header else None
         if has_header:
             sheet.freeze_panes(1, 0)
             sheet.set_row(0, None, workbook.add_format({"bold": True}))
@@ -36,36 +44,38 @@ def write_workbook(rows: Iterable[Sequence[Any]], out: BinaryIO, *, has_header: 
                 )
             if row == 0 and values:
                 sheet.set_column(0, len(values) - 1, 20)  # wide enough to show a date
-            for column, value in enumerate(values):
+            cells = list(map(worksheet_cell, values))
+            for column, (value, cell) in enumerate(zip(values, cells, strict=True)):
                 if value is not None and value is not MISSING:
-                    _write_cell(sheet, row, column, value)
+                    _write_cell(sheet, row, column, cell)
+            if record is not None and uuid:
+                _write_record(record, row, cells, uuid)
+        if record is not None:
+            record.very_hidden()
         try:
             workbook.close()
         except libraries.xlsxwriter.exceptions.FileCreateError as error:
             raise error.args[0] from None  # the OSError that XlsxWriter wrapped
 
 
-def _write_cell(sheet: Any, row: int, column: int, value: Any) -> None:
-    cell = worksheet_cell(value)
+def _write_record(sheet: Any, row: int, cells: list[Any], uuid: str) -> None:
+    digests = "".join(digest(cell, uuid) for cell in cells)
+    starts = range(0, len(digests), _CELL_CHARACTERS_MAX)
+    texts = [uuid] * (row == 0) + [digests[at : at + _CELL_CHARACTERS_MAX] for at in starts]
+    for column, text in enumerate(texts):
+        sheet.write_string(row, column, text)
+
+
+def _write_cell(sheet: Any, row: int, column: int, cell: Any) -> None:
     if isinstance(cell, bool):
         sheet.write_boolean(row, column, cell)
     elif isinstance(cell, datetime):
-        sheet.write_datetime(row, column, cell)
+        sheet.write_datetime(row, column, cell.replace(tzinfo=None))
     elif not isinstance(cell, str):
         sheet.write_number(row, column, cell)
-    else:
-        _write_text(sheet, row, column, cell)
-
-
-def _write_text(sheet: Any, row: int, column: int, text: str) -> None:
-    if len(text) > _CELL_CHARACTERS_MAX:
+    elif sheet.write_string(row, column, cell):  # it has truncated the text
         raise TransferError(
             f"the value in row {row + 1}, column {column + 1} exceeds the "
             f"{_CELL_CHARACTERS_MAX:,} characters of a cell; omit it with --fields, or export "
             "to CSV or JSON"
         )
-    if text.startswith("<r>") and text.endswith("</r>"):
-        # XlsxWriter would take this for its own rich text markup and write it unescaped.
-        sheet.write_rich_string(row, column, text[0], text[1], text[2:])
-    else:
-        sheet.write_string(row, column, text)

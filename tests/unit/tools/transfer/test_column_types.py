@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import math
+import re
 from datetime import datetime
 from typing import Any
+from unittest import mock
 
 import pytest
 from bson import Decimal128
 from bson.datetime_ms import DatetimeMS
+from hypothesis import given
+from hypothesis import strategies as st
 
+from psdb.tools.transfer.cells import kinds
 from psdb.tools.transfer.errors import TransferError
 from support.transfer_kit import check, read
 
@@ -48,8 +53,10 @@ def test_one_code_keeps_the_whole_column_text(name: str, cells: list[str]) -> No
     ("delimiter", "cells", "values"),
     [
         (",", ["+3", "-2"], [3, -2]),
-        (",", ["1.10", "2.25", ""], [1.1, 2.25, ""]),
-        (",", ["3750", "NA"], [3750, "NA"]),
+        (",", ["1.10", "2.25", ""], [1.1, 2.25, None]),
+        (",", ["3750", "NA"], [3750, None]),
+        (",", ["a", "NA", ""], ["a", "NA", ""]),
+        (",", ["007", "NA", ""], ["007", "NA", ""]),
         (",", ["1", "+Inf"], [1, math.inf]),
         (",", ["1,500", "1,200.25"], [1500, 1200.25]),
         (",", ["1.234"], [1.234]),
@@ -75,7 +82,6 @@ def test_one_column_settles_the_separator_of_another() -> None:
     ("row", "message"),
     [
         ('x,"1,200",a', "--decimal"),
-        ("x,n/a,a", "stays text among numbers"),
         ("x,(3.5),a", "--columnType price=auto"),
         ("x,about 3,a", "so the column stays text"),
         ("x,1.10,a", "loses its last zero"),
@@ -93,10 +99,66 @@ def test_a_doubtful_value_gets_one_warning(row: str, message: str) -> None:
     assert message in warning
 
 
-@pytest.mark.parametrize("cell", ["31/01/2024", "31.01.2024", "2024/01/31", "31 Jan 2024", "45322"])
-def test_dates_in_other_formats_get_a_warning(cell: str) -> None:
+@pytest.mark.parametrize(("cells", "expected"), [
+    (["2024-01-31", "NA", "", "NaT"], ["2024-01-31", None, None, None]),
+    (["2013-01-01 10:00:00", "2013-01-01T10:00:00Z"], ["2013-01-01T10:00"] * 2),
+    (["2013-01-01T10:00:00.25+02:00", "2013-01-01 8:05 UTC"],
+     ["2013-01-01T08:00:00.250", "2013-01-01T08:05"]),
+    (["01.02.2024", "1.2.2024 17:30"], ["2024-02-01", "2024-02-01T17:30"]),
+    (["1/2/2024 12:05 AM", "1/31/2024 1:00:09 pm"], ["2024-01-02T00:05", "2024-01-31T13:00:09"]),
+    (["1/2/2024"] * 1500 + ["31/1/2024"], ["2024-02-01"] * 1500 + ["2024-01-31"]),
+    (["1/1/2024", "2024/2/1"], ["2024-01-01", "2024-02-01"]),
+    (["31 Jan 2024", "1-FEB-2024", "June 3, 2024", "Sept. 4 2024"],
+     ["2024-01-31", "2024-02-01", "2024-06-03", "2024-09-04"]),
+])  # fmt: skip
+def test_a_column_of_dates(cells: list[str], expected: list[str | None]) -> None:
+    assert column(cells) == [text and DatetimeMS(datetime.fromisoformat(text)) for text in expected]
+
+
+@pytest.mark.parametrize(("name", "cells"), [
+    ("x", ["1.2.3", "10.11.12"]), ("version", ["1.2.2024"]), ("x", ["2024.01.31"]),
+    ("x", ["4711-01-02"]), ("code", ["2024-01-02"]), ("x", ["2024-01", "10-12"]),
+    ("x", ["2024-01-31", "soon"]), ("x", ["2024-01-31", "2024-02-30"]), ("x", ["1/31/24"]),
+    ("x", ["1/31/2024", "13/13/2024"]), ("x", ["2024-01-31", "5"]),
+])  # fmt: skip
+def test_what_only_resembles_dates_stays_text(name: str, cells: list[str]) -> None:
+    assert column(cells, name) == cells
+
+
+def test_an_open_order_of_day_and_month_stops_the_import() -> None:
+    table = "n,day\n1,1/2/2024\n2,\n"
+    with pytest.raises(TransferError, match=r"line 2: '1/2/2024' in column 'day' .* --dateOrder"):
+        read(table)
+    for order, day in (("dmy", datetime(2024, 2, 1)), ("mdy", datetime(2024, 1, 2))):
+        assert [one["day"] for one in read(table, date_order=order)] == [DatetimeMS(day), None]
+    assert read(table, is_seed=True)[0]["day"] == "1/2/2024"
+    with pytest.raises(TransferError, match=r"line 3: '1/31/2024' .* another order"):
+        read("n,day\n1,31/1/2024\n2,1/31/2024\n")
+
+
+@given(st.text("019.-: TZaeJnO\n", max_size=12) | st.from_regex(kinds._COMMON, fullmatch=True))
+def test_the_shortcut_for_common_cells_changes_no_kind(cell: str) -> None:
+    kind = kinds.classify(cell)
+    with mock.patch.object(kinds, "_COMMON", re.compile("(?!)")):
+        assert kinds.classify(cell) is kind
+
+
+def test_basic_types() -> None:
+    documents = read("n,day\n1,2024-01-31\nNA,\n,1/2/2024\n", basic_types=True)
+    assert [list(one.values()) for one in documents] == [
+        [1, "2024-01-31"],
+        ["NA", ""],
+        ["", "1/2/2024"],
+    ]
+    assert read('{"a": 12345678901234567891}', "", basic_types=True) == [
+        {"a": 1.2345678901234567e19}
+    ]
+
+
+@pytest.mark.parametrize("cell", ["1/31/24", "2024-02-30", "45322", "2024-01-31 10:00:00.0001"])
+def test_a_doubtful_date_gets_a_warning(cell: str) -> None:
     (warning,) = check(f"n,day\n1,{cell}\n").warnings
-    assert warning.startswith(f"line 2: '{cell}' in column 'day' stays")
+    assert warning.startswith(f"line 2: '{cell}' in column 'day' ")
 
 
 @pytest.mark.parametrize(

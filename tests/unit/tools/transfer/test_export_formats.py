@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import zipfile
 from typing import Any
 
@@ -11,11 +12,8 @@ from bson import Binary, Code, Decimal128, Int64, MaxKey, MinKey, ObjectId, Rege
 from bson.datetime_ms import DatetimeMS
 
 from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.exporting.exporter import export_documents
-from psdb.tools.transfer.options import ExportOptions
 from psdb.tools.transfer.workbooks import writer as workbook_writer
 from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
-from psdb_base.encoding import bson_codec
 from support.transfer_kit import export, read, same_bson
 
 ID = ObjectId("64b0c0ffee0123456789abcd")
@@ -65,17 +63,35 @@ def test_without_fields_every_field_gets_a_column() -> None:
     assert export(documents, format="tsv") == b'a.x\tb\tc\td.e\n1\t"{""y"":2}"\t\t\n\t3\t\t4\n'
 
 
-def test_formulas_are_reported_or_escaped() -> None:
-    documents = [{"=h": cell} for cell in ("=1+1", "@SUM(A1)", "-2+3", "+49", -5, "-", "a=b")]
-    raws = list(map(bson_codec.encode, documents))
-    warning = export_documents(raws, io.BytesIO(), ExportOptions(format="csv")).warnings[0]
-    assert "4 cell(s) as formulas, such as '=h'; add --escapeFormulas" in warning
-    escaped = export(documents, format="csv", escape_formulas=True).decode().split()
-    assert escaped == ["'=h", "'=1+1", "'@SUM(A1)", "'-2+3", "+49", "-5", "-", "a=b"]
+CALLS = ["=1+1", "@SUM(A1)", "-2+cmd|' /C calc'!A0", "+A1!B", "-1+\nT.DIST (1)", "'=1", "''@f(1)"]
+HARMLESS = ["+49 (30) 123", "-2+3", "@ada", "- item", "-", "a=b", "'quoted'", "\tx", "'-x"]
+
+
+@pytest.mark.parametrize("kind", ["csv", "tsv"])
+def test_text_that_can_call_something_is_escaped(kind: str) -> None:
+    documents = [{"=h": cell, "n": -5} for cell in (*CALLS, *HARMLESS)]
+
+    def cells(rule: bool | None) -> list[str]:
+        data = export(documents, format=kind, escape_formulas=rule)
+        assert read(data, f"t.{kind}", unescape_formulas=rule) == documents
+        return [
+            one["'=h" if rule is not False else "=h"] for one in read(data, unescape_formulas=False)
+        ]
+
+    assert cells(None) == [f"'{cell}" for cell in CALLS] + HARMLESS
+    assert cells(False) == CALLS + HARMLESS
+    assert [cell for cell in HARMLESS if cell in cells(True)] == ["-", "a=b", "'quoted'"]
+
+
+@pytest.mark.parametrize("value", VALUES)
+def test_compact_json_has_the_values_of_indented_json(value: Any) -> None:
+    documents = [{"value": value, "nested": [{"value": value}], "none": None}]
+    assert json.loads(export(documents)) == json.loads(export(documents, pretty=True))
 
 
 def test_text_stays_text_in_a_workbook() -> None:
     texts = ["=1+1", "007", "12", "https://example.org/", " x ", "<r><f>1</f>&</r>", "_x0041_\x01"]
+    texts += ["<r>first\r\nsecond</r>", f"<r>{'&' * 30_000}</r>"]
     documents = [{"text": text, "n": 1.5, "at": DatetimeMS(1500), "ok": True} for text in texts]
     data = export(documents, format="xlsx")
     assert same_bson(read(data), documents)
@@ -92,6 +108,8 @@ def test_a_workbook_stores_as_text_what_a_number_or_date_would_alter() -> None:
 def test_a_workbook_is_never_truncated(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(TransferError, match="row 2, column 1 exceeds the 32,767 characters"):
         export([{"a": "x" * 32_768}], format="xlsx")
+    with pytest.raises(TransferError, match="exceeds the 32,767 characters"):
+        export([{"a": "😀" * 20_000}], format="xlsx")
     monkeypatch.setattr(workbook_writer, "ROWS_MAX", 3)
     with pytest.raises(TransferError, match="at most 3 rows"):
         export([{"a": 1}] * 3, format="xlsx")

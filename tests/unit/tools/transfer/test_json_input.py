@@ -7,7 +7,7 @@ import json
 from typing import Any
 
 import pytest
-from bson import Int64, MinKey, Regex, Timestamp, encode
+from bson import Decimal128, Int64, MinKey, Regex, Timestamp, encode
 from bson.datetime_ms import DatetimeMS
 
 from psdb.tools.transfer.errors import TransferError, UsageError
@@ -52,8 +52,8 @@ def test_a_chunk_may_end_anywhere(monkeypatch: pytest.MonkeyPatch, legacy: bool)
         ('{"$regex":"a"}', {"$regex": "a"}),
         ('{"$regex":"^a","note":"keep"}', {"$regex": "^a", "note": "keep"}),
         ('{"$id":1,"$ref":"a"}', {"$id": 1, "$ref": "a"}),
-        ("12345678901234567890", 1.2345678901234567e19),
-        ('[18446744073709551615,{"$numberLong":"1"}]', [2.0**64, Int64(1)]),
+        ("12345678901234567890", Decimal128("12345678901234567890")),
+        ('[18446744073709551615,{"$numberLong":"1"}]', [Decimal128(str(2**64 - 1)), Int64(1)]),
         ("9223372036854775807", Int64(2**63 - 1)),
         ('{"$date":1000}', DatetimeMS(1000)),
         ('{"$date":"2020-01-02T03:04:05+0100"}', DatetimeMS(1577930645000)),
@@ -69,7 +69,7 @@ def test_values_are_read_as_mongoimport_reads_them(text: str, value: Any) -> Non
     [
         ('{}\n{"a":{"$oid":"x"}}', r"line 2: document 2 cannot be imported: .*\$oid"),
         ('{}\n{"a":{"$date":"soon"}}', r"line 2: document 2 cannot be imported: .*soon"),
-        ('{"a":' + "9" * 400 + "}", r"document 1 cannot be imported: a number is too large"),
+        ('{"a":' + "9" * 400 + "}", r"document 1 cannot be imported: .* has more than 34 digits"),
         ('{"a":' * 190 + "1" + "}" * 190, r"line 1: .*depth"),
         ('{"a":' * 100_000, r"nested too deeply"),
         ('{"a":1}\n{"a":2\r\n\n', r"line 2: document 2 .* the input ends inside it"),

@@ -30,16 +30,14 @@ def test_an_exported_object_id_is_an_object_id(kind: str) -> None:
 def test_the_warnings_name_the_types_that_restore_an_export() -> None:
     key = Binary(uuid.UUID(int=5).bytes, 4)
     document = {"at": DatetimeMS(5), "ok": True, "tags": [ID, 1], "key": key, "zip": "10115"}
-    types = {"at": "date", "ok": "boolean", "tags": "json"}
+    types = {"ok": "boolean", "tags": "json"}
     data = export([document], format="csv")
     warnings = " ".join(check(data).warnings)
     assert all(f"--columnType {name}={kind}" in warnings for name, kind in types.items())
     assert same_bson(read(data, column_types=types | {"key": "uuid", "zip": "string"}), [document])
     raws = [bson_codec.encode(document | {"n": Int64(1), "name": "a", "_id": ID, "x": 1.5})]
     (warning,) = export_documents(raws, io.BytesIO(), ExportOptions(format="csv")).warnings
-    assert (
-        "of at (date), ok (bool), tags (array), key (binData), zip (string), n (long);" in warning
-    )
+    assert "of ok (bool), tags (array), key (binData), zip (string), n (long);" in warning
 
 
 @pytest.mark.parametrize("options", [{}, {"decimal": ","}, {"column_types": {"ip": "auto"}}])
@@ -59,13 +57,10 @@ def test_an_ip_address_is_text(text: str, options: dict[str, Any]) -> None:
     ("x;y\n123.456.789;0,5\n", 123456789, "--columnType x=string"),
     ("x,y\n1.234.567,1\n", "1.234.567", "the column stays text"),
     (f"x,y\n{ID},1\n", str(ID), "--columnType x=objectId"),
-    ("x,y\n'=1+1,1\n", "'=1+1", "--unescapeFormulas"),
+    ("x,y\n'-1+1,1\n", "'-1+1", "--unescapeFormulas"),
     ('x,"two\nlines"\n1,2\n', 1, "--literalNames"),
     (",x\n0,1\n", 1, "becomes field0; name it, or give --fields"),
-    ("x,30\nbob,25\n", "bob", "give --fields"),
-    ("x,1990\nbob,1985\n", "bob", "give --fields"),
-    ("x,a@example.org\nbob,b@example.org\n", "bob", "give --fields"),
-    ('{"x": 12345678901234567891}', 1.2345678901234567e19, "$numberDecimal"),
+    ("x,30,y\nbob,25,1\n", "bob", "give --fields"),
     ('{"x": 0.12345678901234567891}', 0.12345678901234568, "$numberDecimal"),
     ('{"x": 1, "x": 2}', 2, "the field 'x' is repeated"),
     ('{"x": "cut \\ud83d"}', "cut \ufffd", "U+FFFD"),
@@ -125,3 +120,30 @@ def test_arrays_from_compass() -> None:
 def test_the_summary_names_the_flag_that_keeps_a_consumed_row() -> None:
     assert "(if there is none, give --fields)" in check("ann,Bern\nbob,Oslo\n").summary
     assert read("_id\na;b\nc;d\n") == [{"_id": "a;b"}, {"_id": "c;d"}]
+
+
+@pytest.mark.parametrize("legacy", [False, True])
+def test_a_wide_integer_is_a_decimal(legacy: bool) -> None:
+    numbers = ["12345678901234567891", "12345678901234567892", "-9223372036854775809"]
+    (document,) = read(f'{{"a": [{", ".join(numbers)}]}}', "", legacy=legacy)
+    assert document["a"] == list(map(Decimal128, numbers))
+
+
+@pytest.mark.parametrize("rows", [
+    "lamp,2,1.5\nbed,5,2.25\nTotal,7,3.75", "lamp,1,4\nbed,2,6\nGrand total:,3,",
+    "lamp,2,4\nbed,5,6\nSum,7,5", "Total,7,10\nlamp,2,4\nbed,5,6",
+    "lamp,2,4\nNorth Total,2,4\nbed,5,6\nSouth Total,5,6\nTotal,7,10",
+    "lamp,2,1.33\nbed,5,21.33\nTotal,,22.67",
+])  # fmt: skip
+def test_a_row_of_sums_stops_the_import(rows: str) -> None:
+    table = f"item,n,price\n{rows}\n"
+    with pytest.raises(TransferError, match=r"line \d: the row .* holds the sums .* --totals skip"):
+        read(table)
+    assert [one["item"] for one in read(table, totals="skip")] == ["lamp", "bed"]
+    assert len(read(table, totals="keep")) == len(rows.splitlines())
+
+
+def test_a_total_is_data_unless_it_holds_the_sums() -> None:
+    assert len(read("id,company,sales\n1,Shell,100\n2,BP,80\n3,Total,70\n")) == 3
+    documents = read("day,n\n2024-01-31,2\n2024-02-01,5\nTotal,7\n", totals="skip")
+    assert [type(one["day"]) for one in documents] == [DatetimeMS] * 2

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from psdb.tools.transfer import spool
 from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.extended_json import reader as json_reader
 from psdb.tools.transfer.importing.reader import read_input
@@ -31,7 +32,7 @@ def measure(path: Path, rows: int) -> tuple[int, int]:
     tracemalloc.start()
     try:
         with cProfile.Profile() as profile, read_input(path, ReadOptions()) as checked:
-            assert sum(1 for _ in checked.documents()) == rows
+            assert sum(1 for _ in checked.spool) == rows
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
@@ -42,6 +43,7 @@ def measure(path: Path, rows: int) -> tuple[int, int]:
 @pytest.mark.parametrize("suffix", FORMATS)
 def test_ten_times_the_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, suffix: str) -> None:
     monkeypatch.setattr(json_reader, "_CHUNK_CHARACTERS", 8 * 1024)
+    monkeypatch.setattr(spool, "_BLOCK_ITEMS", 20)
     small_calls, small_peak = measure(tmp_path / f"small.{suffix}", 200)
     large_calls, large_peak = measure(tmp_path / f"large.{suffix}", 2000)
     assert large_calls < 11 * small_calls

@@ -10,6 +10,7 @@ import zipfile
 from typing import Any
 
 import pytest
+import zstandard
 
 from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.importing.reader import read_input
@@ -66,6 +67,7 @@ SAME = {
     "gzip": gzip.compress(CLEAN.encode("utf-16")),
     "bzip2": bz2.compress(CLEAN.encode()),
     "xz": lzma.compress(CLEAN.encode()),
+    "Zstandard": b"".join(map(zstandard.compress, (CLEAN[:20].encode(), CLEAN[20:].encode()))),
     "zip": zipped("prices.csv", "__MACOSX/._prices.csv"),
 }
 
@@ -127,9 +129,10 @@ REJECTED = {
     "two delimiters": ("a,b;c\nx,y;z\n", r"',' or by ';'; choose one with --delimiter"),
     "field inside a value": ("a,a.b\n1,2\n", r"line 1: the columns 'a' and 'a.b' are incompatible"),
     "value over a field": ("a.b,a\n1,2\n", r"line 1: the columns 'a.b' and 'a' are incompatible"),
-    "NUL in a name": ("a\0b,c\n1,2\n", r"null byte; correct the header"),
+    "NUL in a name": ("ab\0,c\n1,2\n", r"null byte; correct the header"),
     "code page": ("a\ncaf\xe9\n".encode("cp1252"), r"--encoding cp1252 if 'café' looks right"),
     "truncated gzip": (gzip.compress(CLEAN.encode())[:-9], r"gzip data cannot be read"),
+    "truncated Zstandard": (zstandard.compress(CLEAN.encode())[:-2], r"data cannot be read"),
     "several files": (zipped("a.csv", "b.csv"), r"holds 2 files"),
     "PDF": (b"%PDF-1.7\n", r"is a PDF document"),
     "web page": ("<!DOCTYPE html>\n<p>Not found</p>\n", r"is HTML or XML"),
@@ -151,10 +154,37 @@ def test_unnamed_text_must_look_like_a_table() -> None:
             read(text, "")
 
 
-def test_a_header_that_looks_like_data_gets_a_warning() -> None:
-    for text in ("1,2\n3,4\n", "lamp,1.5\nbed,2.5\n"):
-        assert any("has no header, give --fields" in warning for warning in check(text).warnings)
+@pytest.mark.parametrize("text", [
+    "1,1\n3,4\n", "lamp,1.5\nbed,2.5\n", "ann,1990\nbob,1985\n", "ann,Bern\nbob,Bern\n",
+    "lamp,2000,1.5\nbed,150,2\n",
+    "ann,a@example.org\nbob,b@example.org\n", "2024-01-31,NA,02134\n2024-02-01,2,80202\n",
+    "ann,$30\nbob,$25\n", "ann,10:30\nbob,9:00\n",
+])  # fmt: skip
+def test_a_header_that_fits_its_columns_stops_the_import(text: str) -> None:
+    with pytest.raises(TransferError, match=r"line 1: the first row looks like data.* --fields"):
+        read(text)
+    assert len(read(text, fields=["a", "b", "c"])) == 2
+
+
+def test_a_header_with_numbers_or_dates() -> None:
     assert not check("country,2024,2025\nCH,1,2\n").warnings
+    assert read("name,age,10\nann,30,1\n") == [{"name": "ann", "age": 30, "10": 1}]
+    assert read("country,1/22/2020\nCH,1\n") == [{"country": "CH", "1/22/2020": 1}]
+    assert len(read("name,city\nann,Bern\nname,city\n")) == 2
+    assert read("0,1\n5,6\n", header_line=True) == [{"0": 5, "1": 6}]
+
+
+def test_a_date_whose_offset_leads_before_the_year_1_stays_text() -> None:
+    imported = check("n,at\n1,0001-01-01T00:00:00+01:00\n")
+    assert imported.documents == [{"n": 1, "at": "0001-01-01T00:00:00+01:00"}]
+    assert "is not a valid date" in imported.warnings[0]
+
+
+def test_progress_only_advances() -> None:
+    stream, reports = io.BytesIO(b"a,b\n" + b"lamp,2\n" * 5000), []
+    with read_input(stream, ReadOptions(), on_progress=lambda *both: reports.append(both)):
+        assert reports == sorted(set(reports))
+        assert [done == total for done, total in reports] == [False] * (len(reports) - 1) + [True]
 
 
 def test_options_override_detection() -> None:

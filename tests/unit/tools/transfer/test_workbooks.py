@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import io
-import struct
+import sys
 import zipfile
 from datetime import date, datetime
 from typing import Any
@@ -13,8 +13,10 @@ from bson.datetime_ms import DatetimeMS
 from xlsxwriter import Workbook
 
 from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.workbooks import limits
-from support.transfer_kit import check, read, same_bson
+from psdb.tools.transfer.workbooks import reader
+from support.transfer_kit import check, read, same_bson, xls
+
+pytestmark = pytest.mark.slow
 
 ROWS = [
     ["name", "price", "zip", "day", "sold"],
@@ -25,6 +27,9 @@ DOCUMENTS = [
     {"name": "lamp", "price": 1.5, "zip": "02134", "day": DatetimeMS(1706659200000), "sold": True},
     {"name": "bed", "price": 200, "zip": "80202", "day": DatetimeMS(1706807100000), "sold": False},
 ]
+NAMESPACES = 'xmlns:calcext="urn:org:documentfoundation:names:experimental:calc:xmlns:calcext:1.0"'
+for prefix in ("office", "table", "text"):
+    NAMESPACES += f' xmlns:{prefix}="urn:oasis:names:tc:opendocument:xmlns:{prefix}:1.0"'
 
 
 def xlsx(*sheets: list[list[Any]], origin: tuple[int, int] = (0, 0), **settings: Any) -> bytes:
@@ -45,7 +50,7 @@ def ods(rows: str) -> bytes:
         archive.writestr("META-INF/manifest.xml", "<manifest:manifest/>")
         archive.writestr(
             "content.xml",
-            "<office:document-content><office:body><office:spreadsheet>"
+            f"<office:document-content {NAMESPACES}><office:body><office:spreadsheet>"
             f'<table:table table:name="Prices">{rows}</table:table>'
             "</office:spreadsheet></office:body></office:document-content>",
         )
@@ -114,23 +119,10 @@ def test_formulas_give_their_saved_result() -> None:
         sheet.write_row(0, 0, ["a", "b"])
         sheet.write_formula(1, 0, "=1+1", None, 2)
         sheet.write_formula(1, 1, "=1/0", None, "#DIV/0!")
+        sheet.write_row(2, 0, [3, 4])
     imported = check(out.getvalue())
-    assert imported.documents == [{"a": 2, "b": ""}]
-    assert "1 cell(s) of the workbook hold an error" in imported.warnings[0]
-
-
-def test_limits_apply_before_a_sheet_is_loaded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("python_calamine.CalamineWorkbook", None)
-    with pytest.raises(TransferError, match="spans 90,001 rows and 1,001 columns"):
-        read(xlsx([[1]], origin=(90_000, 1000)))
-    repeated = ods_row('"float" office:value="1" table:number-columns-repeated="90"')
-    repeated = repeated.replace("-row>", '-row table:number-rows-repeated="1000000">', 1)
-    with pytest.raises(TransferError, match="spans 1,000,000 rows and 90 columns"):
-        read(ods(repeated))
-    data = xlsx(ROWS)
-    monkeypatch.setattr(limits, "WORKBOOK_BYTES_MAX", len(data) + 1)
-    with pytest.raises(TransferError, match="uncompressed, and the limit is"):
-        read(data)
+    assert imported.documents == [{"a": 2, "b": None}, {"a": 3, "b": 4}]
+    assert "1 cell(s) hold an error" in imported.warnings[0]
 
 
 def test_damaged_workbooks() -> None:
@@ -151,12 +143,13 @@ def rewrite(data: bytes, member: str, old: str, new: str) -> bytes:
     return out.getvalue()
 
 
-def test_uncalculated_formulas_are_reported() -> None:
-    data = xlsx([["a", "b", "c"], [2, 3, "=A2*B2"]])
+def test_uncalculated_formulas_stop_the_import() -> None:
+    data = xlsx([["a", "b", "c"], [2, 3, "=A2*B2"]], origin=(0, 1))
     saved = rewrite(data, "xl/workbook.xml", ' fullCalcOnLoad="1"', "")
     for doubtful in (data, rewrite(saved, "xl/worksheets/sheet1.xml", "</f><v>0</v>", "</f><v/>")):
-        (warning,) = check(doubtful).warnings
-        assert warning.startswith("line 2: 1 formula(s) have not been calculated")
+        with pytest.raises(TransferError, match=r"line 2: 1 formula.* --parseGrace skipField"):
+            read(doubtful)
+        assert read(doubtful, parse_grace="skipField") == [{"a": 2, "b": 3}]
     assert not check(saved).warnings
 
 
@@ -166,13 +159,33 @@ def test_a_date_before_1900() -> None:
     assert read(data) == [{"n": -1, "day": DatetimeMS(datetime(1850, 5, 6, 6))}]
 
 
-def test_displayed_leading_zeros_are_reported() -> None:
+@pytest.mark.parametrize(("layout", "number", "value"), [
+    ("00000", 2134, "02134"), ("00000\\-0000", 21340001, "02134-0001"), ("00000", 80202, "80202"),
+    ("[h]:mm:ss.00", 10.63 / 86400, "0:00:10.63"), ("[h]:mm", 1.5, "36:00:00"), ("0.00", 2, 2),
+    ("0", 2, 2), ("00000_)", 2134, "02134"), ("0#########", 2134, "02134"), ('"0"#', 21, "021"),
+    ("[<=99999]00000;00000-0000", 2134, "02134"), ("[<=999]000;000-00", 2134, "021-34"),
+])  # fmt: skip
+def test_leading_zeros_and_durations(layout: str, number: float, value: Any) -> None:
     out = io.BytesIO()
     with Workbook(out, {"in_memory": True}) as workbook:
         sheet = workbook.add_worksheet()
-        sheet.write_row(0, 0, ["zip", "n"])
-        sheet.write_row(1, 0, [2134, 1], workbook.add_format({"num_format": "00000"}))
-    assert "line 2: a number loses the leading zeros" in check(out.getvalue()).warnings[0]
+        sheet.write_row(1, 1, ["a", "n"])
+        sheet.write(2, 1, number, workbook.add_format({"num_format": layout}))
+        sheet.write(2, 2, 1)
+    old = xls({(1, 1): "a", (1, 2): "n", (2, 1): (number, layout), (2, 2): 1})
+    assert read(out.getvalue()) == read(old) == [{"a": value, "n": 1}]
+
+
+def test_leading_zeros_and_errors_in_ods() -> None:
+    rows = ods_row('"string" office:string-value="zip"', '"string" office:string-value="n"')
+    rows += (
+        '<table:table-row><table:table-cell office:value-type="float" office:value="2134">'
+        '<text:p>02134</text:p></table:table-cell><table:table-cell office:value-type="string" '
+        'office:string-value="" calcext:value-type="error"><text:p>#DIV/0!</text:p>'
+        "</table:table-cell></table:table-row>"
+    )
+    rows += ods_row('"float" office:value="80202"', '"float" office:value="2"')
+    assert read(ods(rows)) == [{"zip": "02134", "n": None}, {"zip": "80202", "n": 2}]
 
 
 def repeated_row(rows: int, columns: int, content: str) -> str:
@@ -183,85 +196,30 @@ def repeated_row(rows: int, columns: int, content: str) -> str:
     )
 
 
-def xls(*records: tuple[int, bytes], strings: tuple[bytes, ...] = ()) -> bytes:
-    """Build a compound file whose one stream has one sheet with the given records."""
-
-    def join(*parts: tuple[int, bytes]) -> bytes:
-        return b"".join(struct.pack("<HH", kind, len(data)) + data for kind, data in parts)
-
-    def bof(kind: int) -> tuple[int, bytes]:
-        return 0x809, struct.pack("<HH12x", 0x600, kind)
-
-    table = [(0x3C if n else 0xFC, part) for n, part in enumerate(strings)]
-    size = len(join(bof(5), (0x85, bytes(9)), *table, (0xA, b"")))
-    sheet = (0x85, struct.pack("<IHBB", size, 0, 1, 0) + b"S")
-    stream = join(bof(5), sheet, *table, (0xA, b""), bof(0x10), *records, (0xA, b""))
-    sectors = max(8, -(-len(stream) // 512))
-    tables = sectors // 126 + 1
-    chain = [-3] * tables + [-2, *range(tables + 2, tables + 1 + sectors), -2]
-    header = b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1" + bytes(16)
-    header += struct.pack(
-        "<5H6x9i", 0x3E, 3, 0xFFFE, 9, 6, 0, tables, tables, 0, 4096, -2, 0, -2, 0
-    )
-    header += struct.pack("<109i", *range(tables), *[-1] * (109 - tables))
-
-    def entry(name: str, kind: int, child: int, start: int, length: int) -> bytes:
-        text = name.encode("utf-16-le")
-        return struct.pack(
-            "<64sHBB3i36xiQ", text, len(text) + 2, kind, 1, -1, -1, child, start, length
-        )
-
-    directory = entry("Root Entry", 5, 1, -2, 0) + entry(
-        "Workbook", 2, -1, tables + 1, 512 * sectors
-    )
-    allocation = struct.pack(f"<{len(chain)}i", *chain).ljust(512 * tables, b"\xff")
-    return header + allocation + directory.ljust(512, b"\0") + stream.ljust(512 * sectors, b"\0")
+def test_errors_and_formulas_in_xls() -> None:
+    data = xls({(0, 0): "a", (0, 1): "b", (1, 0): "#DIV/0!", (1, 1): "=1+1", (1, 2): ""})
+    assert read(data) == [{"a": "#DIV/0!", "b": ""}]
+    with pytest.raises(TransferError, match="line 2: 1 formula"):
+        read(data, keep_cells=True)
 
 
-def xls_text(row: int, column: int, index: int) -> tuple[int, bytes]:
-    return 0xFD, struct.pack("<HHHI", row, column, 0, index)
-
-
-XLS_STRINGS = (
-    struct.pack("<IIHB", 2, 2, 1, 0) + b"a" + struct.pack("<HB", 8002, 0) + b"x" * 8000,
-    b"\1y\0z\0",
-)
-
-
-def test_xls() -> None:
-    data = xls(xls_text(0, 0, 0), xls_text(1, 0, 1), strings=XLS_STRINGS)
-    assert read(data) == [{"a": "x" * 8000 + "yz"}]
-
-
-SHEET = "xl/worksheets/sheet1.xml"
 EXPANDING = {
     "a repeated long text": lambda: ods(repeated_row(1_000_000, 1, "x" * 2000)),
-    "a repeated block": lambda: ods(repeated_row(1_000_000, 9, "x")),
-    "repeated spaces": lambda: ods(repeated_row(1, 1, '<text:s text:c="2000000000"/>')),
-    "several sparse sheets": lambda: ods(
-        '</table:table><table:table table:name="Next">'.join(
-            ['<table:table-row table:number-rows-repeated="999999"/>' + repeated_row(1, 9, "x")] * 8
-        )
-    ),
+    "a repeated block": lambda: ods(repeated_row(1_000_000, 90, "x")),
+    "a distant cell": lambda: xlsx([[1], *[[]] * 90_000, [None] * 1000 + [1]]),
     "a shared string": lambda: rewrite(
         xlsx([["x"]] * 300), "xl/sharedStrings.xml", ">x<", f">{'x' * 10**6}<"
     ),
-    "cells without references": lambda: rewrite(
-        xlsx([[1]]),
-        SHEET,
-        "</sheetData>",
-        f'<row r="999999">{"<c><v>1</v></c>" * 20}</row></sheetData>',
-    ),
-    "a distant cell in .xls": lambda: xls(xls_text(65535, 65535, 0), strings=XLS_STRINGS),
-    "a shared string in .xls": lambda: xls(
-        *(xls_text(n, 0, 1) for n in range(26_000)), strings=XLS_STRINGS
-    ),
+    "a distant cell in .xls": lambda: xls({(0, 0): "a", (65535, 255): "a"}),
+    "a shared string in .xls": lambda: xls({(n, 0): "x" * 8000 for n in range(26_000)}),
 }
 
 
-@pytest.mark.slow
+@pytest.mark.sweep("a distant cell")
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux limits the memory of a process")
 @pytest.mark.parametrize("case", EXPANDING)
-def test_a_small_workbook_that_expands_is_not_loaded(case: str, monkeypatch) -> None:
-    monkeypatch.setattr("python_calamine.CalamineWorkbook", None)
-    with pytest.raises(TransferError, match="save the sheet as CSV"):
+def test_a_small_workbook_that_expands_is_refused(case: str, monkeypatch) -> None:
+    monkeypatch.setattr(reader, "MEMORY_BYTES", 150 * 2**20)
+    assert read(xlsx(ROWS)) == DOCUMENTS
+    with pytest.raises(TransferError, match=r"within 150 MiB .* save the sheet as CSV"):
         read(EXPANDING[case]())
