@@ -22,7 +22,7 @@ from psdb.testing.faults import Fault
 from psdb_base.gateways import submodule_loader
 
 if TYPE_CHECKING:
-    from psdb.testing import hosts, leftovers, seeding  # noqa: F401
+    from psdb.testing import hosts, kept, leftovers, seeding  # noqa: F401
 else:
     __getattr__ = submodule_loader(__name__)
 

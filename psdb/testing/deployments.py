@@ -152,6 +152,9 @@ class Deployment:
     def _unblock(self) -> None:
         self._order("unblock", number=self._number)
 
+    def _back_up(self, directory: str) -> None:
+        self._order("back_up", number=self._number, directory=directory)
+
     def _try_command(self, address: str, command: Mapping[str, Any]) -> None:
         """Run an `admin` command with all privileges, if that is a running server's address."""
         encoded = b64encode(libraries.bson.encode(command)).decode()

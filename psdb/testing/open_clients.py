@@ -13,6 +13,8 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
+from psdb_base.identifiers.addresses import split_address
+
 _SELECTION_SECONDS: Final = 0.001
 _LOOPBACK: Final = ("127.0.0.1", "localhost")
 
@@ -23,7 +25,7 @@ def release(addresses: Collection[str], *, permanently: bool) -> None:
     Args:
         permanently: No later deployment will use the addresses, so the clients should fail at once.
     """
-    ports = [int(address.rpartition(":")[2]) for address in addresses]
+    ports = [split_address(address)[1] for address in addresses]
     stopped = {(host, port) for host in _LOOPBACK for port in ports}
     for name in ("MongoClient", "AsyncMongoClient"):
         with suppress(AttributeError):

@@ -23,6 +23,7 @@ from psdb.launch.layout import Layout, Process
 from psdb.launch.ports import Ports
 from psdb.launch.setup_steps import BootstrapError, member_rows
 from psdb.launch.shape import MEMBERS_MAX, Shape
+from psdb.testserver.control_service import DeploymentError
 from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
@@ -41,10 +42,6 @@ COMMAND_SECONDS: Final = 10.0
 STANDALONE: Final = "standalone"
 REPLICA_SET: Final = "rs0"
 _LOG_LINES: Final = 5
-
-
-class DeploymentError(Exception):
-    """A request from a test failed. The message appears in the test's output."""
 
 
 class Spec(Struct, frozen=True):

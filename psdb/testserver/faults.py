@@ -15,7 +15,8 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
-from psdb.testserver.deployment import REPLICA_SET, Deployment, DeploymentError
+from psdb.testserver.control_service import DeploymentError
+from psdb.testserver.deployment import REPLICA_SET, Deployment
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import MongoError

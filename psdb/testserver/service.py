@@ -1,39 +1,31 @@
-"""The control service of the test server: one JSON request and one JSON reply per connection.
-
-The service stops when its parent process exits for any reason. It watches stdin, which is a pipe
-from the parent, and it also polls its parent process id, because a fork of the parent can keep that
-pipe open.
-"""
+"""The control service of the test server, whose deployments have a process for each server."""
 
 from __future__ import annotations
 
 import asyncio
 import itertools
-import json
-import os
-import sys
 from base64 import b64decode
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from psdb import recovery
 from psdb.launch.fork_server import Launcher
 from psdb.launch.ports import Ports
 from psdb.testserver import accounts, restoring, snapshots, unblocking
-from psdb.testserver.deployment import Deployment, DeploymentError, Spec
+from psdb.testserver.control_service import ControlService, DeploymentError
+from psdb.testserver.deployment import Deployment, Spec
 from psdb.testserver.faults import FaultInjector
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import MongoError
 from psdb_world.futures import shield
-from psdb_world.platforms import system
-from psdb_world.supervision import lifeline
-
-_PARENT_SECONDS: Final = 0.5
+from psdb_world.real import real_world
 
 
-class Service:
+class Service(ControlService):
     """The deployments of one test run.
 
     Args:
@@ -42,8 +34,7 @@ class Service:
     """
 
     def __init__(self, directory: Path, launcher: Launcher) -> None:
-        self.directory = directory
-        self.ended = asyncio.Event()
+        super().__init__(directory, HANDLERS)
         self._launcher = launcher
         self._ports = Ports()
         self._numbers = itertools.count(1)
@@ -51,60 +42,23 @@ class Service:
         self._snapshot_numbers = itertools.count(1)
         self._snapshots: dict[int, dict[int, snapshots.Snapshot]] = defaultdict(dict)
         self._shared: dict[str, asyncio.Task[Document]] = {}
-        self._background: list[asyncio.Task[None]] = []
 
     async def begin(self) -> None:
-        """Connect to the launcher, and set `ended` on a signal or if it or the parent exits."""
-        loop = asyncio.get_running_loop()
-        system.on_stop_signal(self.ended.set)
+        """Also connect to the launcher, and set `ended` if it exits."""
+        await super().begin()
         await self._launcher.connect()
-        self._background = [
-            loop.create_task(self._until_launcher_ends()),
-            loop.create_task(self._until_orphaned()),
-        ]
+        self._background.append(asyncio.create_task(self._until_launcher_ends()))
 
     def close(self) -> None:
         """Stop the launcher, which kills all servers."""
-        for task in self._background:
-            task.cancel()
+        super().close()
         self._launcher.close()
 
     async def _until_launcher_ends(self) -> None:
         await self._launcher.listen()
         self.ended.set()
 
-    async def _until_orphaned(self) -> None:
-        parent = os.getppid()
-        while os.getppid() == parent:  # noqa: ASYNC110 -- there is no event to wait for
-            await asyncio.sleep(_PARENT_SECONDS)
-        self.ended.set()
-
-    def end_on_stdin_close(self) -> None:
-        """Set `ended` when stdin is closed."""
-        lifeline.watch(sys.stdin.fileno(), self.ended.set)
-
     # -- requests --------------------------------------------------------------------------------
-
-    async def handle_connection(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-    ) -> None:
-        try:
-            request = json.loads(await reader.readline())
-            writer.write(json.dumps(await self.execute(request)).encode() + b"\n")
-            await writer.drain()
-        except (OSError, ValueError):
-            pass  # the client has disconnected
-        finally:
-            writer.close()
-
-    async def execute(self, request: Document) -> Document:
-        """Execute a request and return `{result}` or `{error}`."""
-        try:
-            return {"result": await HANDLERS[request.pop("do")](self, **request)}
-        except (DeploymentError, ValueError, OSError) as error:
-            return {"error": str(error)}
-        except MongoError as error:
-            return {"error": f"{error.message} ({error.code} {error.code_name})"}
 
     def _injector(self, number: int) -> FaultInjector:
         """Return the fault injector of the deployment with this number."""
@@ -198,6 +152,11 @@ class Service:
         except MongoError:  # a primary may have stepped down; restoring is idempotent
             await restoring.restore(await _client_of(injector, cached=False), saved)
 
+    async def back_up(self, number: int, directory: str) -> None:
+        """Write a backup into an empty directory."""
+        client = await _client_of(self._injector(number), cached=False)
+        await recovery.backup.download(real_world(), partial(client.run, "admin"), directory)
+
     async def end_faults(self, number: int) -> None:
         await self._injector(number).end_all()
 
@@ -225,6 +184,7 @@ def _has_failed(task: asyncio.Task[Document]) -> bool:
 
 
 HANDLERS: Final[dict[str, Callable[..., Awaitable[Any]]]] = {
+    "back_up": Service.back_up,
     "clock": Service.clock,
     "command": Service.command,
     "end_fault": Service.end_fault,

@@ -261,6 +261,20 @@ def test_a_seeded_collection_can_have_dots(tmp_path, standalone):
     standalone.reset()
 
 
+@pytest.mark.workload
+@pytest.mark.parametrize(("setting", "types"), [("false", "datetime None"), ("true", "str str")])
+def test_the_types_of_seed_files(tmp_path, setting, types):
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/items.csv").write_text("day,n,open\n2024-01-31,NA,1/2/2024\n,1,\n")
+    tests = (
+        "def test_a(mongo_db):\n"
+        "    _, *values = mongo_db.items.find_one().values()\n"
+        f"    assert [str(v and type(v).__name__) for v in values] == {[*types.split(), 'str']}"
+    )
+    flags = "-opsdb_seed=data", f"-opsdb_seed_basic_types={setting}", "--psdb-deployment=standalone"
+    assert "1 passed" in run(tmp_path, *flags, tests=tests)
+
+
 def test_seeds_declare_types_and_exclude_backups(tmp_path, standalone):
     table = "_id,lit.boolean(),zip.String(),avg.weight(kg)\n1,false,501,2\n"
     for name in ("lamps.csv", "lamps.csv~", "#lamps.csv#", "lamps.csv.orig", "lamps.BAK"):
