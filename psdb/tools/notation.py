@@ -36,6 +36,10 @@ _DOTTED_NAME: Final = re.compile(r"(?!\d)[\w$]+(?:\.[\w$]+)?")
 _NUMBER: Final = re.compile(
     r"[+-]?(?:0[xX][0-9a-fA-F]+|Infinity\b|\d+n|\d+\.?\d*(?:[eE][+-]?\d+)?|\.\d+(?:[eE][+-]?\d+)?)"
 )
+_BARE_DATE: Final = re.compile(
+    r"(?:(?:19|20)\d\d([-/])[01]?\d\1[0-3]?\d|[0-3]?\d([-/])[0-3]?\d\2(?:19|20)\d\d)(?!\d)"
+)
+"""A date without its constructor, which JavaScript would calculate."""
 _STRING: Final = re.compile(r"""(["'])(?:(?!\1)[^\\\n]|\\.)*\1|`(?:[^`\\]|\\.)*`""")
 _REGEX: Final = re.compile(r"/((?:[^/\\\n\[]|\\.|\[(?:[^\]\\\n]|\\.)*\])+)/([a-z]*)")
 _ESCAPE: Final = re.compile(r"\\(?:u([\da-fA-F]{4})|x([\da-fA-F]{2})|u\{([\da-fA-F]{1,6})\}|(.))")
@@ -186,6 +190,8 @@ class Parser:
             return self.string()
         if char == "/":
             return self._regex()
+        if _BARE_DATE.match(self._text, self.position):
+            self.fail('write a date as ISODate("2026-01-31"), or arithmetic with spaces')
         number = _NUMBER.match(self._text, self.position)
         if number is not None:
             self.position = number.end()

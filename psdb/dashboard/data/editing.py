@@ -13,6 +13,7 @@ from typing import Any, Final
 from pymongo.collection import Collection
 from pymongo.errors import BulkWriteError
 
+from psdb.dashboard.data.cell_text import read_like
 from psdb.dashboard.data.document_text import (
     editable_text,
     editable_value,
@@ -86,8 +87,11 @@ def load_value(session: Session, request: Document) -> Document:
 
 
 def set_value(session: Session, request: Document) -> Document:
-    """Replace one value if it still has the given version. Other fields may have changed."""
-    collection, value = collection_of(session, request), parse_any(str(request["text"]))
+    """Replace one value if it still has the given version. Other fields may have changed.
+
+    The value keeps its type, unless the request has `changeType`.
+    """
+    collection, text = collection_of(session, request), str(request["text"])
     stored = _stored(collection, request)
     document = bson_codec.decode(stored)
     if has_repeated_names(document) or bson_codec.encode(document) != stored:
@@ -95,7 +99,7 @@ def set_value(session: Session, request: Document) -> Document:
     parent, name = _locate(document, request)
     if _version(bson_codec.encode({"": parent[name]})) != request["version"]:
         raise BadRequestError(_CONFLICT)
-    parent[name] = value
+    parent[name] = parse_any(text) if request.get("changeType") else read_like(parent[name], text)
     return _replace(collection, request, stored, bson_codec.encode(document))
 
 

@@ -3,7 +3,7 @@
 import {callApi} from "./api.js";
 import {codeInput} from "./code_input.js";
 import {openDialog, toast} from "./controls.js";
-import {errorText, h} from "./dom.js";
+import {checkbox, errorText, h} from "./dom.js";
 import {plural} from "./format.js";
 import {tree} from "./values.js";
 
@@ -71,7 +71,8 @@ export async function editValue(view, key, path, node) {
     onsubmit: async (event) => {
       event.preventDefault();
       try {
-        await callApi("setValue", {...view.target, key, path, version: stored.version, text: form.elements.value.value});
+        const {value, changeType} = form.elements;
+        await callApi("setValue", {...view.target, key, path, version: stored.version, text: value.value, changeType: changeType.checked});
         toast(`Saved ${path.join(".")}.`);
         view.refresh();
       } catch (error) {
@@ -79,7 +80,7 @@ export async function editValue(view, key, path, node) {
       }
     },
   }, codeInput(stored.text, {name: "value", names: view.names, "aria-label": path.join(".")}),
-  h("button", {class: "main"}, "Save"), h("button", {type: "button", onclick: cancel}, "Cancel"), message);
+  h("button", {class: "main"}, "Save"), h("button", {type: "button", onclick: cancel}, "Cancel"), checkbox("Change the type", "changeType"), message);
   node.replaceWith(form);
   form.elements.value.select();
   form.elements.value.focus();

@@ -102,6 +102,23 @@ def test_a_value_is_edited_in_place(page: Page, db: Database[Any]) -> None:
     assert type(stored["a"]["n"]) is Int64
 
 
+def test_a_cell_keeps_its_type_unless_that_is_changed(page: Page, db: Database[Any]) -> None:
+    db.c.insert_one({"_id": 1, "day": datetime(2025, 1, 2)})
+    page.open("c", view="table")
+    page.browser.does("await page.dblclick(value)", ".documents .v:text-is('2025-01-02')")
+    page.fill("value", "2025-10-27")
+    page.keys("Enter")
+    page.browser.does("await page.dblclick(value)", ".documents .v:text-is('2025-10-27')")
+    assert db.c.find_one()["day"] == datetime(2025, 10, 27)
+    page.fill("value", "7")
+    page.press("Save")
+    page.wait(".in-place .error:has-text('expected a date')")
+    page.click("[name=changeType]")
+    page.press("Save")
+    page.wait(".documents .v:text-is('7')")
+    assert db.c.find_one()["day"] == 7
+
+
 def test_escape_asks_before_it_discards_text(page: Page, db: Database[Any]) -> None:
     key = uuid.UUID(int=5)
     db.c.insert_one({"_id": Binary(key.bytes, 4)})

@@ -1,0 +1,90 @@
+"""Text that is typed into a cell of the dashboard is read as the cell's type, or refused."""
+
+from __future__ import annotations
+
+import uuid
+from datetime import UTC, datetime
+
+import pytest
+from bson import Binary, DatetimeMS, Decimal128, Int64, ObjectId, Regex, Timestamp
+from hypothesis import given
+from hypothesis import strategies as st
+
+from psdb.dashboard.data.cell_text import read_like
+from psdb.dashboard.errors import BadRequestError
+from psdb.tools.notation import NotationError, parse
+from psdb_base.encoding.bson_codec import encode
+
+DAY = DatetimeMS(0)
+KEY = Binary(bytes(16), 4)
+
+
+def at(*parts: int) -> DatetimeMS:
+    return DatetimeMS(datetime(*parts, tzinfo=UTC))
+
+
+@pytest.mark.parametrize(
+    ("stored", "text", "expected"),
+    [
+        (DAY, "2025-10-27", at(2025, 10, 27)),
+        (DAY, "2025-10-27 14:30:00.250", at(2025, 10, 27, 14, 30, 0, 250_000)),
+        (DAY, "2025-10-27T14:30+02:00", at(2025, 10, 27, 12, 30)),
+        (DAY, 'ISODate("2025-10-27")', at(2025, 10, 27)),
+        ("", "02139", "02139"),
+        ("", "555-0199", "555-0199"),
+        ("", "null", "null"),
+        ("", "'t Hooft", "'t Hooft"),
+        ("", '"two\\nlines"', "two\nlines"),
+        (Decimal128("1"), "21.50", Decimal128("21.50")),
+        (1.5, "5", 5.0),
+        (Int64(1), "5", Int64(5)),
+        (1, " -5 ", -5),
+        (True, "false", False),
+        (Timestamp(1, 1), "Timestamp(2, 3)", Timestamp(2, 3)),
+        (Regex("a"), "/b/i", Regex("b", "i")),
+        ([], "[1, 'a']", [1, "a"]),
+    ],
+)
+def test_text_is_read_as_the_stored_type(stored, text: str, expected) -> None:
+    assert encode({"": read_like(stored, text)}) == encode({"": expected})
+
+
+@pytest.mark.parametrize(
+    ("stored", "text"),
+    [
+        (DAY, "2025-02-30"), (DAY, "10/11/2025"), (DAY, "1988"), (DAY, "null"), (DAY, ""),
+        ("", '"unfinished'), (1, "555-0199"), (1, "1.5"), (1, "2147483648"), (1, "Long(1)"),
+        (Int64(1), "9223372036854775808"), (Decimal128("1"), "1,5"), (Decimal128("1"), "1" * 35),
+        (None, "5"), (True, "1"), (KEY, 'BinData(0, "")'), ([], "{}"),
+    ],
+)  # fmt: skip
+def test_text_of_another_type_is_refused(stored, text: str) -> None:
+    with pytest.raises(BadRequestError):
+        read_like(stored, text)
+
+
+@given(st.data())
+def test_the_form_in_a_table_gives_the_same_bytes(data: st.DataObject) -> None:
+    date = data.draw(st.datetimes()).isoformat(" ", "milliseconds")
+    key, whole = data.draw(st.uuids()), data.draw(st.integers(-(2**63), 2**63 - 1))
+    double = data.draw(st.floats(allow_nan=False))
+    decimal = Decimal128(data.draw(st.decimals(-(10**20), 10**20, places=4)))
+    for stored, text, expected in [
+        (DAY, date, DatetimeMS(datetime.fromisoformat(date))),
+        (KEY, str(key), Binary(uuid.UUID(str(key)).bytes, 4)),
+        (ObjectId(), key.hex[:24], ObjectId(key.bytes[:12])),
+        (Int64(0), str(whole), Int64(whole)),
+        (0.5, repr(double), double),
+        (Decimal128("1"), str(decimal), decimal),
+    ]:
+        assert encode({"": read_like(stored, text)}) == encode({"": expected})
+
+
+@pytest.mark.parametrize("date", ["2025-06-01", "2025/6/1", "6/1/2025", "31-01-2025"])
+def test_an_unquoted_date_is_not_calculated(date: str) -> None:
+    with pytest.raises(NotationError, match=r'write a date as ISODate\("2026-01-31"\)'):
+        parse(f"{{day: {{$gte: {date}}}}}")
+
+
+def test_other_arithmetic_is_calculated() -> None:
+    assert parse("[2025 - 6 - 1, 3600/60/60, '2025-06-01']") == [2018, 1, "2025-06-01"]
