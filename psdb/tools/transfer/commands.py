@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import argparse
+import dataclasses
 import sys
-from contextlib import ExitStack
-from dataclasses import replace
+from collections.abc import Sequence
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from pymongo.collection import Collection
 
@@ -15,7 +16,7 @@ from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_FAILED
 from psdb.cli.messages import print_error
 from psdb.cli.progress import Progress
 from psdb.tools.transfer.connection import open_collection
-from psdb.tools.transfer.errors import Problem, TransferError, UsageError
+from psdb.tools.transfer.errors import TransferError, UsageError
 from psdb.tools.transfer.exporting.exporter import export_documents, find_documents
 from psdb.tools.transfer.exporting.output_file import open_output, output_format
 from psdb.tools.transfer.extended_json.writer import to_json
@@ -25,6 +26,8 @@ from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions
 from psdb.tools.transfer.raw_documents import collection_uuid
 from psdb.tools.transfer.sources import collection_name
 from psdb_base.text_files import TextError, read_text_file
+
+T = TypeVar("T", ExportOptions, ReadOptions, WriteOptions)
 
 _PREVIEW_DOCUMENTS: Final = 5
 _WARNINGS_MAX: Final = 20
@@ -50,6 +53,13 @@ def _read_file(name: str) -> str:
         raise TransferError(f"{name}: {error}") from None
 
 
+def _options(kind: type[T], flags: argparse.Namespace, **others: Any) -> T:
+    """Return options with the values of the flags of the same names, unless `others` has one."""
+    given = {name.lower(): value for name, value in vars(flags).items()}
+    names = {option.name: option.name.replace("_", "") for option in dataclasses.fields(kind)}
+    return kind(**{name: given[flag] for name, flag in names.items() if flag in given} | others)
+
+
 def _fields(flags: argparse.Namespace) -> tuple[str, ...]:
     if flags.fieldFile is None:
         return split_names(flags.fields)
@@ -70,15 +80,12 @@ def _import(flags: argparse.Namespace) -> int:
     write_options = _write_options(flags)
     read_options = _read_options(flags, write_options)
     with ExitStack() as stack:
-        collection = (
-            None if flags.dry_run else stack.enter_context(open_collection(flags, name or ""))
-        )
+        connecting = nullcontext() if flags.dry_run else open_collection(flags, name or "")
+        collection, source = stack.enter_context(connecting), path or sys.stdin.buffer
         with Progress("psdb import: checking", 0, quiet=flags.quiet) as progress:
-            source = path or sys.stdin.buffer
-            reading = read_input(
-                source, read_options, collection=collection, on_progress=progress.update
+            checked = stack.enter_context(
+                read_input(source, read_options, collection=collection, on_progress=progress.update)
             )
-            checked = stack.enter_context(reading)
         if not flags.quiet:
             _report(flags, f"detected {checked.summary}")
             _report_warnings(flags, checked.warnings)
@@ -112,27 +119,13 @@ def _read_options(flags: argparse.Namespace, write_options: WriteOptions) -> Rea
         raise TransferError(
             "must specify --fields, --fieldFile or --headerline to import this file type"
         )
-    return ReadOptions(
+    return _options(
+        ReadOptions,
+        flags,
         format=flags.type,
-        encoding=flags.encoding,
-        json_array=flags.jsonArray,
-        legacy=flags.legacy,
-        delimiter=flags.delimiter,
-        decimal=flags.decimal,
-        sheet=flags.sheet,
-        skip_lines=flags.skipLines,
-        header_line=flags.headerline,
         fields=fields,
-        columns_have_types=flags.columnsHaveTypes,
         column_types=dict(flags.columnType),
-        parse_grace=flags.parseGrace,
-        basic_types=flags.basicTypes,
-        date_order=flags.dateOrder,
-        totals=flags.totals,
-        ignore_blanks=flags.ignoreBlanks,
         array_index_fields=flags.useArrayIndexFields,
-        literal_names=flags.literalNames,
-        unescape_formulas=flags.unescapeFormulas,
         keep_cells=write_options.mode != "insert" and not flags.dry_run,
     )
 
@@ -141,10 +134,11 @@ def _write_options(flags: argparse.Namespace) -> WriteOptions:
     keys = split_names(flags.upsertFields)
     if keys and flags.mode == "insert":
         raise UsageError("cannot use --upsertFields with --mode=insert; omit one of them")
-    if flags.overwrite and (flags.mode or ("upsert" if keys else None)) not in ("merge", "upsert"):
+    mode: Any = flags.mode or ("upsert" if keys else "insert")
+    if flags.overwrite and mode not in ("merge", "upsert"):
         raise UsageError("--overwrite applies only to --mode merge or upsert; omit it")
     return WriteOptions(
-        mode=flags.mode or ("upsert" if keys else "insert"),
+        mode=mode,
         upsert_fields=keys or ("_id",),
         drop=flags.drop,
         allow_empty=flags.allowEmpty,
@@ -156,7 +150,7 @@ def _write_options(flags: argparse.Namespace) -> WriteOptions:
     )
 
 
-def _report_warnings(flags: argparse.Namespace, warnings: list[Problem]) -> None:
+def _report_warnings(flags: argparse.Namespace, warnings: Sequence[object]) -> None:
     shown = warnings if flags.verbose else warnings[:_WARNINGS_MAX]
     for warning in shown:
         _report(flags, f"warning: {warning}")
@@ -210,7 +204,7 @@ def _export(flags: argparse.Namespace) -> int:
                 "or add --allowEmpty"
             )
         if options.format == "xlsx" and options.pipeline is None:
-            options = replace(options, uuid=collection_uuid(collection))
+            options = dataclasses.replace(options, uuid=collection_uuid(collection))
         quiet = flags.quiet or not flags.out
         is_partial = options.query or options.pipeline or options.skip or options.limit
         total = 0 if quiet or is_partial else collection.estimated_document_count()
@@ -220,8 +214,7 @@ def _export(flags: argparse.Namespace) -> int:
         ):
             result = export_documents(progress.over(documents), out, options)
     if not flags.quiet:
-        for warning in result.warnings:
-            _report(flags, f"warning: {warning}")
+        _report_warnings(flags, result.warnings)
         sys.stderr.write(f"exported {result.count} record{'' if result.count == 1 else 's'}\n")
     return 0
 
@@ -255,18 +248,12 @@ def _export_options(flags: argparse.Namespace) -> ExportOptions:
             raise UsageError(f"incompatible options: --pipeline and --{name}; add a stage instead")
     if flags.query and flags.queryFile:
         raise TransferError("incompatible options: --query and --queryFile; give only one")
-    return ExportOptions(
+    return _options(
+        ExportOptions,
+        flags,
         query=_read_file(flags.queryFile) if flags.queryFile else flags.query,
-        pipeline=flags.pipeline,
-        sort=flags.sort,
-        skip=flags.skip,
-        limit=flags.limit,
-        force_table_scan=flags.forceTableScan,
         fields=fields,
         format=kind,
         canonical=flags.jsonFormat == "canonical",
-        json_array=flags.jsonArray,
-        pretty=flags.pretty,
         header_line=not flags.noHeaderLine,
-        escape_formulas=flags.escapeFormulas,
     )

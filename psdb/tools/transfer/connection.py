@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
@@ -28,15 +29,15 @@ _READ_PREFERENCE: Final = {
 @contextmanager
 def open_collection(flags: argparse.Namespace, name: str) -> Iterator[Collection[Any]]:
     """Yield the collection that the flags name. The server is first contacted on use."""
-    uri, settings = _uri(flags), dict(arguments())
-    if "serverselectiontimeoutms=" not in uri.lower():
+    settings = _address(flags) | arguments()
+    if "serverselectiontimeoutms=" not in settings["host"].lower():
         settings["serverSelectionTimeoutMS"] = _SERVER_SELECTION_MS
     if flags.command == "import":
         settings |= _settings(flags.writeConcern, "--writeConcern", _WRITE_CONCERN)
     else:
         settings |= _settings(flags.readPreference, "--readPreference", _READ_PREFERENCE)
     try:
-        client: MongoClient[Any] = MongoClient(uri, **settings)
+        client: MongoClient[Any] = MongoClient(**settings)
     except (ConfigurationError, TypeError, ValueError) as error:
         raise UsageError(f"invalid connection settings: {error}") from error
     with client:
@@ -48,20 +49,16 @@ def open_collection(flags: argparse.Namespace, name: str) -> Iterator[Collection
         yield collection
 
 
-def _uri(flags: argparse.Namespace) -> str:
+def _address(flags: argparse.Namespace) -> dict[str, Any]:
     uris: list[str] = [uri for uri in (flags.uri, flags.positional_uri) if uri]
     if len(uris) + bool(flags.host or flags.port) > 1:
         raise UsageError("give either one connection string or --host and --port")
     if uris:
-        return uris[0]
+        return {"host": uris[0]}
     set_name, _, hosts = (flags.host or "127.0.0.1").rpartition("/")
-    addresses = []
-    for host in hosts.split(","):
-        _, colon, port = host.rpartition("]")[2].partition(":")
-        if colon and flags.port and port != str(flags.port):
-            raise UsageError("--host and --port name different ports; give only one")
-        addresses.append(host if colon else f"{host}:{flags.port or 27017}")
-    return f"mongodb://{','.join(addresses)}/" + (f"?replicaSet={set_name}" if set_name else "")
+    if flags.port and set(re.findall(r":(\d+)(?=,|$)", hosts)) - {str(flags.port)}:
+        raise UsageError("--host and --port name different ports; give only one")
+    return {"host": hosts, "port": flags.port or None, "replicaSet": set_name or None}
 
 
 def _settings(text: str | None, flag: str, names: dict[str, str]) -> dict[str, Any]:

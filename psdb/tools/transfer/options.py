@@ -4,45 +4,56 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Final, Literal
+
+_TEXT: Final = ("CSV or TSV",)
+_TABLES: Final = (*_TEXT, "a workbook")
+_FILES: Final = (*_TEXT, "JSON", "a data file")
+_UNESCAPING: Final = "--unescapeFormulas or --noUnescapeFormulas"
 
 
 @dataclass(frozen=True, kw_only=True)
 class ReadOptions:
-    """How to turn an input file into documents."""
+    """How to turn a file into documents. Metadata has a flag, and the inputs that it applies to."""
 
-    format: Literal["csv", "json", "psdb", "tsv"] | None = None
+    format: Literal["csv", "json", "psdb", "tsv"] | None = field(
+        default=None, metadata={"--type": _FILES}
+    )
     """Workbooks are always recognized by their content."""
-    encoding: str | None = None
+    encoding: str | None = field(default=None, metadata={"--encoding": (*_TEXT, "JSON")})
 
-    json_array: bool = False
+    json_array: bool = field(default=False, metadata={"--jsonArray": ["JSON"]})
     """Require a JSON array."""
-    legacy: bool = False
+    legacy: bool = field(default=False, metadata={"--legacy": ["JSON"]})
     """Accept mongo shell notation and Extended JSON v1."""
 
-    delimiter: str | None = None
-    decimal: Literal[".", ","] | None = None
-    sheet: str | None = None
-    skip_lines: int | None = None
+    delimiter: str | None = field(default=None, metadata={"--delimiter": _TEXT})
+    decimal: Literal[".", ","] | None = field(default=None, metadata={"--decimal": _TABLES})
+    sheet: str | None = field(default=None, metadata={"--sheet": ["a workbook"]})
+    skip_lines: int | None = field(default=None, metadata={"--skipLines": _TABLES})
     """The number of lines above the header, or above the data if `fields` is given."""
-    header_line: bool = False
+    header_line: bool = field(default=False, metadata={"--headerline": _TABLES})
     """Require a header. A table has one anyway unless `fields` is given."""
-    fields: Sequence[str] = ()
-    columns_have_types: bool = False
+    fields: Sequence[str] = field(default=(), metadata={"--fields": _TABLES})
+    columns_have_types: bool = field(default=False, metadata={"--columnsHaveTypes": _TABLES})
     is_seed: bool = False
     """No flag can settle a doubt, so a doubtful column stays text. A heading may have a type."""
-    column_types: Mapping[str, str] = field(default_factory=dict)
+    column_types: Mapping[str, str] = field(
+        default_factory=dict, metadata={"--columnType": _TABLES}
+    )
     """Types such as `string` or `date(2006-01-02)` by column name; `*` stands for all others."""
     parse_grace: Literal["autoCast", "skipField", "skipRow", "stop"] = "stop"
     basic_types: bool = False
     """Infer no dates, nulls or decimals, and use the collection's types only in a merge."""
-    date_order: Literal["dmy", "mdy"] | None = None
-    totals: Literal["keep", "skip", "stop"] = "stop"
-    ignore_blanks: bool = False
-    array_index_fields: bool = False
-    literal_names: bool = False
+    date_order: Literal["dmy", "mdy"] | None = field(
+        default=None, metadata={"--dateOrder": _TABLES}
+    )
+    totals: Literal["keep", "skip", "stop"] = field(default="stop", metadata={"--totals": _TABLES})
+    ignore_blanks: bool = field(default=False, metadata={"--ignoreBlanks": _TABLES})
+    array_index_fields: bool = field(default=False, metadata={"--useArrayIndexFields": _TABLES})
+    literal_names: bool = field(default=False, metadata={"--literalNames": _TABLES})
     """Take each heading for the name of a top-level field, exactly as it is written."""
-    unescape_formulas: bool | None = None
+    unescape_formulas: bool | None = field(default=None, metadata={_UNESCAPING: _TEXT})
     """Reverses the export with the same `escape_formulas`."""
     keep_cells: bool = False
     """Keep a table's cells, which the modes other than `insert` compare with stored values."""

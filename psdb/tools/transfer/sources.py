@@ -81,6 +81,7 @@ def open_source(
     stack: ExitStack, source: BinaryIO | Path, name: str, size_limit: int | None
 ) -> Source:
     """Open an input; `stack` closes the files opened here, but not a stream that was passed in."""
+    name = source.name if isinstance(source, Path) else name
     file = stack.enter_context(source.open("rb")) if isinstance(source, Path) else source
     if not (isinstance(source, Path) and source.is_file()):
         file = _spool(stack, file, size_limit)

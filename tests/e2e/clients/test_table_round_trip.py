@@ -264,6 +264,22 @@ def test_an_upsert_removes_the_column_that_was_deleted_from_a_workbook(things) -
     assert stored(things) == [{"_id": 1, "a": 1}]
 
 
+@pytest.mark.parametrize("heading", ["b", "in.b"])
+def test_a_deleted_column_undoes_no_later_change(things, heading) -> None:
+    store(things, documents := [{"_id": 1, "b": 2, "in": {"a": 1, "b": 2}}])
+    data = export(documents, format="xlsx", uuid=collection_uuid(things))
+    data = edit(edit(data, "xlsx", 0, heading, None), "xlsx", -1, heading, None)
+    things.update_one({}, {"$set": {"new": 1, "in.new": [], heading: 3}})
+    changed = stored(things)
+    with pytest.raises(TransferError, match=f"line 2: column '{heading}' .* changed it to '3'"):
+        merge(things, data, "xlsx", mode="upsert")
+    assert stored(things) == changed
+    things.update_one({}, {"$set": {heading: 2}})
+    merge(things, data, "xlsx", mode="upsert")
+    del (changed[0] if heading == "b" else changed[0]["in"])["b"]
+    assert stored(things) == changed
+
+
 def test_a_workbook_writes_only_its_edited_cells(server, things, tmp_path) -> None:
     store(things, [{"_id": n, "price": 10 * n, "item": f"secret{n}"} for n in (1, 2, 3)])
     file = tmp_path / "things.xlsx"

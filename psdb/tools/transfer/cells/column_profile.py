@@ -3,38 +3,61 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from psdb.tools.transfer.cells.dates import OPEN_ORDER, parse_date
 from psdb.tools.transfer.cells.kinds import ANY_NUMBER, NUMBERS, Kind, classify, normalize_number
 from psdb.tools.transfer.doubles import is_rounded, may_be_rounded
+from psdb.tools.transfer.errors import Problem, excerpt
+
+_Groups: TypeAlias = dict[Any, list[Any]]
 
 TOTAL: Final = re.compile(r"(?i)(?:\w++ )?(?:(?:sub)?total[es]?|sum|summe|gesamt\w*)\b.{0,30}$")
-_NOT_DATA: Final = re.compile(r"(?i:(?:grand |sub)?totals?|sum):?$|```")
 _VERSION_COLUMN: Final = re.compile(
-    r"(?<![a-z])(?i:version|ver|release|revision|rev|section|chapter|code)s?(?![a-z])|Version"
+    r"(?<![a-z])(?i:version|ver|release|revision|rev|section|chapter|code|fw|bios)s?(?![a-z])"
+    r"|Version|(?i:firmware)"
 )
 """Only its column's name distinguishes the version 1.10 from the price 1.10."""
 _CODE_COLUMN: Final = re.compile(r"(?<![a-z])(?i:version|code|sku)s?$|(?:Version|Code)$")
+_BUILD_COLUMN: Final = re.compile(r"(?i)(?:^|\b|_)(?:build|patch|software|driver|os|kernel)$")
 DATE_COLUMN: Final = re.compile(r"(?<![a-z])(?i:date|day)(?![a-z])|Date")
-_PERIOD: Final = re.compile(r"(?:19|20)\d\d\.(?:[0-4]\d|5[0-3])$|[0-5]?\d\.(?:19|20)\d\d$")
-"""A year with a month or a week, such as `2025.10` or `10.2020`."""
 _IP_ADDRESS: Final = re.compile(r"(?:(?:25[0-5]|2[0-4]\d|1?\d?\d)(?:\.(?!$)|$)){4}$")
-_TYPED_TEXT: Final = re.compile(
-    r'(?P<boolean>true|false)|(?P<json>\[(?:[-\d"\[{tfn].*)?\]|\{(?:".*)?\})'
-)
-"""The exported form of other types than strings, numbers and dates, named by the column type."""
-_SIGNS: Final = {"plus": re.compile(r"\s*\+"), "minus": re.compile(r"\s*[-\u2212]")}
-_TRAITS: Final[dict[Kind, dict[str, re.Pattern[str]]]] = dict.fromkeys(ANY_NUMBER, _SIGNS) | {
-    Kind.POINT: _SIGNS | {"trailing zero": re.compile(r"[^.]*+\.\d\d++(?<=0)\s*$")},
-    Kind.POINT_GROUPS: _SIGNS | {"several points": re.compile(r".*\..*\.")},
-    Kind.TEXT: {"total": TOTAL, "apostrophe": re.compile("'"), "not data": _NOT_DATA},
+_OF_NUMBER: Final[dict[str, Callable[[str], Any]]] = {
+    "number as text": bool,
+    "plus": re.compile(r"\s*\+").match,
+    "minus": re.compile(r"\s*[-\u2212]").match,
+}
+_OF_TEXT: Final[dict[str, Callable[[str], Any]]] = {"padded": lambda text: text != text.strip()}
+_TRAITS: Final[dict[Kind, dict[str, Callable[[str], Any]]]] = {
+    **dict.fromkeys(ANY_NUMBER, _OF_NUMBER),
+    Kind.POINT: {
+        **_OF_NUMBER,
+        "trailing zero": re.compile(r"[^.]*+\.\d\d++(?<=0)\s*$").match,
+        # A year with a month or a week, such as `2025.10` or `10.2020`.
+        "period": re.compile(r"(?:19|20)\d\d\.(?:[0-4]\d|5[0-3])$|[0-5]?\d\.(?:19|20)\d\d$").match,
+    },
+    Kind.POINT_GROUPS: {
+        **_OF_NUMBER,
+        "several points": re.compile(r".*\..*\.").match,
+        "address": _IP_ADDRESS.match,
+    },
+    Kind.FORMATTED: {**_OF_TEXT, "address": _IP_ADDRESS.match},
+    Kind.TEXT: {
+        **_OF_TEXT,
+        "total": TOTAL.match,
+        "not data": re.compile(r"(?i:(?:grand |sub)?totals?|sum):?$|```").match,
+        "apostrophe": re.compile("'").match,
+        # The exported forms of other types, named by the column type.
+        "boolean": {"true", "false"}.__contains__,
+        "json": re.compile(r'\[(?:[-\d"\[{tfn].*)?\]|\{(?:".*)?\}').fullmatch,
+    },
     Kind.TEXT_DATE: {
-        "dotted": re.compile(r"\d+\.\d+\.\d+$"),
-        "microseconds": re.compile(r"[^:]*+:\d\d:\d\d[.,]\d{3}0*[1-9]"),
+        "dotted": re.compile(r"\d+\.\d+\.\d+$").match,
+        "microseconds": re.compile(r"[^:]*+:\d\d:\d\d[.,]\d{3}0*[1-9]").match,
     },
 }
 
@@ -48,63 +71,58 @@ class ColumnProfile:
     """Statistics of one column, in constant space: a count and the first example of each kind.
 
     Attributes:
-        traits: The first cell with each of `_TRAITS`. The other keys are "padded", "number as
-            text", "rounded", "invalid date", "not dmy" and "not mdy" for a date that has only the
-            other order, and "either order" for one that the order changes.
+        traits: The first cell with each of `_TRAITS`. The other keys are "rounded", "invalid date",
+            "not dmy" and "not mdy" for a date that has only the other order, and "either order"
+            for one that the order changes.
         placeholders: The different cells that stand for no value.
+        warnings: The doubts about the inferred type.
     """
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.counts: Counter[Kind] = Counter()
         self.examples: dict[Kind, Example] = {}
+        self.trait_counts: Counter[str] = Counter()
         self.traits: dict[str, Example] = {}
         self.placeholders: set[str] = set()
         self.fraction_lengths: set[int] = set()
-        self.periods = self.numbers_as_text = self.addresses = 0
-        self.exported_types: Counter[str] = Counter()
+        self.warnings: set[Problem] = set()
 
     def add(self, lines: Sequence[int], cells: Sequence[Any]) -> None:
         """Add a block of the column, in which None is an absent cell. Equal cells are read once."""
         counts = Counter(cells)
         counts.pop(None, 0)
-        by_kind = defaultdict(list)
-        for cell in counts:
-            by_kind[classify(cell)].append(cell)
+        by_kind = _grouped(counts, classify)
 
-        def note(examples: dict[Any, Example], key: str, found: Iterable[Any]) -> None:
-            if key not in examples and (cell := next(iter(found), None)) is not None:
-                examples[key] = Example(lines[cells.index(cell)], cell)
-
-        def total(found: Iterable[Any]) -> int:
-            return sum(map(counts.__getitem__, found))
+        def note(totals: Counter[Any], examples: dict[Any, Example], groups: _Groups) -> None:
+            for key, group in groups.items():
+                if key and group:
+                    totals[key] += sum(map(counts.__getitem__, group))
+                    examples.setdefault(key, Example(lines[cells.index(group[0])], group[0]))
 
         self.placeholders.update(by_kind.pop(Kind.BLANK, ()), by_kind.get(Kind.MISSING, ()))
+        note(self.counts, self.examples, by_kind)
         for kind, group in by_kind.items():
-            note(self.examples, kind, group)
-            self.counts[kind] += total(group)
             texts = [cell for cell in group if type(cell) is str]
-            for trait, pattern in _TRAITS.get(kind, {}).items():
-                note(self.traits, trait, filter(pattern.match, texts))
-            if kind in (Kind.POINT_GROUPS, Kind.FORMATTED):
-                self.addresses += total(filter(_IP_ADDRESS.match, texts))
+            tests = _TRAITS.get(kind, _OF_TEXT)
+            traits: _Groups = {trait: list(filter(test, texts)) for trait, test in tests.items()}
+            if kind in ANY_NUMBER:
+                traits["rounded"] = [t for t in filter(may_be_rounded, texts) if _is_rounded(t)]
+            if kind is Kind.TEXT_DATE:
+                traits |= _grouped(texts, _date_trait)
             if kind is Kind.POINT:
-                self.periods += total(filter(_PERIOD.match, texts))
                 fractions = (text.strip().partition(".")[2] for text in texts)
                 self.fraction_lengths.update(map(len, filter(str.isdigit, fractions)))
-            if kind in ANY_NUMBER:
-                self.numbers_as_text += total(texts)
-                note(self.traits, "number as text", texts)
-                long = filter(may_be_rounded, texts)
-                note(self.traits, "rounded", (text for text in long if _is_rounded(text, kind)))
-            elif kind is Kind.TEXT_DATE:
-                for text in texts:
-                    if doubt := _date_trait(text):
-                        note(self.traits, doubt, [text])
-            else:
-                note(self.traits, "padded", (text for text in texts if text != text.strip()))
-                for typed in filter(None, map(_TYPED_TEXT.fullmatch, texts)):
-                    self.exported_types[str(typed.lastgroup)] += counts[typed[0]]
+            note(self.trait_counts, self.traits, traits)
+
+    def warn(self, about: Example | str, message: str) -> None:
+        """Warn about a cell, or about the first with a trait if there is one."""
+        if example := self.traits.get(about) if isinstance(about, str) else about:
+            subject = f"{excerpt(example.cell)} in column {excerpt(self.name)}"
+            self.warnings.add(Problem(example.line, f"{subject} {message}"))
+
+    def flag(self, type_name: str) -> str:
+        return f"add --columnType {shlex.quote(f'{self.name}={type_name}')}"
 
     def count(self, kinds: Iterable[Kind]) -> int:
         return sum(self.counts[kind] for kind in kinds)
@@ -121,10 +139,11 @@ class ColumnProfile:
         return (
             Kind.CODE in self.examples
             or Kind.HEX_ID in self.examples
-            or 0 < self.addresses == self.count([*ANY_NUMBER, Kind.FORMATTED])
+            or 0 < self.trait_counts["address"] == self.count([*ANY_NUMBER, Kind.FORMATTED])
             or ("plus" in self.traits and "minus" not in self.traits)
             or ("trailing zero" in self.traits and is_version)
             or ("dotted" in self.traits and is_version and not DATE_COLUMN.search(self.name))
+            or ("dotted" in self.traits and bool(_BUILD_COLUMN.search(self.name)))
             or (Kind.TEXT_DATE in self.examples and bool(_CODE_COLUMN.search(self.name)))
         )
 
@@ -134,8 +153,15 @@ class ColumnProfile:
         return {mark for mark, other in (".,", ",.") if kinds - NUMBERS[other]}
 
 
-def _is_rounded(text: str, kind: Kind) -> bool:
-    number = normalize_number(text, "." if kind in NUMBERS["."] else ",")
+def _grouped(cells: Iterable[Any], key: Callable[[Any], Any]) -> _Groups:
+    groups = defaultdict(list)
+    for cell in cells:
+        groups[key(cell)].append(cell)
+    return groups
+
+
+def _is_rounded(text: str) -> bool:
+    number = normalize_number(text, "." if classify(text) in NUMBERS["."] else ",")
     return number.count(".") < 2 and not number.lstrip("+-").isdigit() and is_rounded(number)
 
 

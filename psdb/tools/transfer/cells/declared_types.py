@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
@@ -14,6 +14,7 @@ from psdb.tools.transfer.cells import forms
 from psdb.tools.transfer.cells.dates import OPEN_ORDER, parse_date
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.extended_json.values import parse_value
+from psdb.tools.transfer.options import ReadOptions
 
 _TYPED_HEADING: Final = re.compile(r"(.+?)\.(\w+\(.*\))", re.DOTALL)
 _TYPE: Final = re.compile(r"(\w+)(?:\((.*)\))?", re.DOTALL)
@@ -45,14 +46,16 @@ _LAYOUTS: Final = {
 }
 
 
-class DeclaredType(NamedTuple):
-    """A type's name and its parser, which is None for `auto`.
-
-    The parser raises one of `forms.PARSE_ERRORS` for a cell that is not of the type.
-    """
+class ColumnType(NamedTuple):
+    """A type's name, and a function that converts a cell or raises one of `PARSE_ERRORS`."""
 
     name: str
-    parse: Callable[[str], Any] | None
+    convert: Callable[[Any], Any]
+    decimal: str | None = None
+    """The decimal separator of the column's numbers, if it is known."""
+    nulls: Collection[str] = ()
+    """The blank cells and placeholders that are null."""
+    date_order: str = "dmy"
 
 
 def _parse_date(cell: str) -> datetime:
@@ -61,8 +64,8 @@ def _parse_date(cell: str) -> datetime:
     return parse_date(cell, "dmy")
 
 
-_PARSERS: Final[dict[str, Callable[[str], Any] | None]] = {
-    "auto()": None,
+_PARSERS: Final[dict[str, Callable[[str], Any]]] = {
+    "auto()": str,
     "binary(base32)": base64.b32decode,
     "binary(base64)": lambda cell: base64.b64decode(cell, validate=True),
     "binary(hex)": bytes.fromhex,
@@ -79,38 +82,36 @@ _PARSERS: Final[dict[str, Callable[[str], Any] | None]] = {
 }
 
 
-def has_type(heading: str) -> bool:
-    """Return whether a heading ends with a known type, unlike `avg.weight(kg)`."""
-    match = _TYPED_HEADING.fullmatch(heading)
-    text = match[2].lower() if match else ""
-    return text in map(str.lower, _PARSERS) or text.partition("(")[0] in _LAYOUTS
-
-
-def split_heading(heading: str) -> tuple[str, str]:
-    """Split `price.double()` into the name and the type."""
-    match = _TYPED_HEADING.fullmatch(heading)
-    if match is None:
+def split_heading(heading: str, options: ReadOptions) -> tuple[str, str | None]:
+    """Split `price.double()` into the name and the type, if the options allow for one."""
+    if match := _TYPED_HEADING.fullmatch(heading.strip()):
+        text = match[2].lower()
+        # In a seed file, `avg.weight(kg)` is only a name.
+        is_known = text in map(str.lower, _PARSERS) or text.partition("(")[0] in _LAYOUTS
+        if options.columns_have_types or (options.is_seed and is_known):
+            return match[1], match[2]
+    elif options.columns_have_types and (name := heading.strip()):
         raise TransferError(
-            f"the column {excerpt(heading)} has no type; with --columnsHaveTypes, write it as "
-            f"{excerpt(f'{heading}.string()')} or with another type"
+            f"the column {excerpt(name)} has no type; with --columnsHaveTypes, write it as "
+            f"{excerpt(f'{name}.string()')} or with another type"
         )
-    return match[1], match[2]
+    return heading, None
 
 
-def declared_type(text: str) -> DeclaredType:
+def declared_type(text: str) -> ColumnType:
     """Parse a type such as `date(2006-01-02)`. Empty parentheses are optional."""
     match = _TYPE.fullmatch(text)
     name, argument = match.groups("") if match else ("", "")
     name = name.lower().replace("objectid", "objectId")
     if name in _LAYOUTS and argument:
         layout = argument.upper() if name == "date_oracle" else argument
-        return DeclaredType("date", _date_parser(layout, _LAYOUTS[name]))
+        return ColumnType("date", _date_parser(layout, _LAYOUTS[name]))
     if f"{name}({argument})" not in _PARSERS:
         raise TransferError(
             f"unknown column type {excerpt(text)}; use auto, binary(base32|base64|hex), boolean, "
             "date(LAYOUT), decimal, double, int32, int64, json, objectId, string or uuid"
         )
-    return DeclaredType(name, _PARSERS[f"{name}({argument})"])
+    return ColumnType(name, _PARSERS[f"{name}({argument})"])
 
 
 def _date_parser(layout: str, directives: dict[str, str]) -> Callable[[str], datetime]:

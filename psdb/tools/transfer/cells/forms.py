@@ -62,16 +62,17 @@ def parse_boolean(text: str) -> bool:
 
 def parse_object_id(text: str) -> ObjectId:
     """Parse `ObjectId(…)`, or the bare digits that Compass writes."""
-    if _OBJECT_ID.fullmatch(text := text.strip()) is None:
-        raise ValueError(text)
-    return ObjectId(text.removeprefix("ObjectId").strip("()\"'"))
+    return ObjectId(_match(_OBJECT_ID, text.strip())[0].removeprefix("ObjectId").strip("()\"'"))
 
 
 def parse_uuid(text: str) -> Binary:
-    match = _UUID.fullmatch(text.strip())
-    if match is None:
+    return Binary(bytes.fromhex(_match(_UUID, text.strip())[1].replace("-", "")), 4)
+
+
+def _match(pattern: re.Pattern[str], text: str) -> re.Match[str]:
+    if (match := pattern.fullmatch(text)) is None:
         raise ValueError(text)
-    return Binary(bytes.fromhex(match[1].replace("-", "")), 4)
+    return match
 
 
 def _parse_date(text: str, _like: Any) -> Any:
@@ -82,13 +83,6 @@ def _parse_date(text: str, _like: Any) -> Any:
 
 def _parse_binary(text: str, like: Binary) -> Binary:
     return parse_uuid(text) if like.subtype == 4 else Binary(bytes.fromhex(text), like.subtype)
-
-
-def _parse_regex(text: str, _like: Any) -> Any:
-    match = re.fullmatch(r"/([^\0]*)/([a-z]*)", text)
-    if match is None:
-        raise ValueError(text)
-    return make_regex(match[1], match[2])
 
 
 def _parse_json(text: str, like: Any) -> Any:
@@ -137,7 +131,10 @@ def _constant(text: str) -> _Form:
 
 
 _JSON: Final = _Form(to_json, _parse_json)
-_REGEX: Final = _Form(lambda value: "/{}/{}".format(*regex_options(value)), _parse_regex)
+_REGEX: Final = _Form(
+    lambda value: "/{}/{}".format(*regex_options(value)),
+    lambda text, _: make_regex(*_match(re.compile(r"/([^\0]*)/([a-z]*)"), text).groups()),
+)
 _FORMS: Final[dict[type, _Form]] = {
     Binary: _Form(lambda value: value.hex().upper(), _parse_binary),
     bool: _Form(lambda value: str(value).lower(), lambda text, _: parse_boolean(text)),
@@ -227,11 +224,7 @@ def readings(cell: Any) -> list[Any]:
         return [cell]
     text = cell_text(cell)
     values: list[Any] = [text, unescape_formula(text)]
-    likes: list[Any] = []
-    for shape, examples in _SHAPES:
-        if shape.fullmatch(text):
-            likes += examples
-    for like in likes:
+    for like in (like for shape, likes in _SHAPES if shape.fullmatch(text) for like in likes):
         with suppress(*PARSE_ERRORS):
             values.append(parse_like(text, like))
     if text.startswith(("{", "[")):

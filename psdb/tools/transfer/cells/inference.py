@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import re
-import shlex
-from collections import Counter
 from collections.abc import Callable, Iterable
 from datetime import datetime
-from typing import Any, Final, NamedTuple
+from functools import partial
+from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 
-from psdb.tools.transfer.cells.column_profile import DATE_COLUMN, ColumnProfile, Example
+from psdb.tools.transfer.cells.column_profile import DATE_COLUMN, ColumnProfile
 from psdb.tools.transfer.cells.dates import parse_date
-from psdb.tools.transfer.cells.declared_types import DeclaredType
+from psdb.tools.transfer.cells.declared_types import ColumnType
 from psdb.tools.transfer.cells.forms import (
     NUMBER_TYPES,
     cell_text,
@@ -29,7 +28,7 @@ from psdb.tools.transfer.cells.kinds import (
     parse_number,
 )
 from psdb.tools.transfer.cells.stored_types import read_as
-from psdb.tools.transfer.errors import Problem, TransferError, excerpt
+from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.options import ReadOptions
 from psdb_base.documents.values import MISSING
 from psdb_query.describe import type_name
@@ -43,20 +42,8 @@ _SERIAL: Final = re.compile(r"[34]\d{4}")
 """A spreadsheet's day number for the years 1982 to 2036."""
 
 
-class ColumnType(NamedTuple):
-    """The name of a type for the summary, and the function that converts a cell."""
-
-    name: str
-    convert: Callable[[Any], Any]
-    decimal: str | None = None
-    """The decimal separator of the column's numbers, if it is known."""
-    is_nullable: bool = False
-    """A blank cell or a placeholder is null."""
-    date_order: str = "dmy"
-
-
 class TypeInference:
-    """Decides the types of a table's columns, and collects warnings about doubtful ones.
+    """Decides the types of a table's columns, and warns about doubtful ones.
 
     Args:
         delimiter: None for a worksheet, whose cells keep their own types.
@@ -66,7 +53,7 @@ class TypeInference:
         self, profiles: Iterable[ColumnProfile], delimiter: str | None, options: ReadOptions
     ) -> None:
         self._delimiter, self._options = delimiter, options
-        self._decimal, self._has_nulls = options.decimal, not options.basic_types
+        self._decimal = options.decimal
         # One column can settle the separator of another. Outside semicolon files, only a number
         # with both separators counts as evidence, because `1,2` may be a list.
         self._table_separators = {
@@ -76,18 +63,14 @@ class TypeInference:
             if delimiter == ";" or profile.count(_GROUPED)
             for mark in profile.decimal_separators()
         }
-        self.warnings: dict[str, set[Problem]] = {}
-        """By the name of the column."""
 
-    def decide(
-        self, profile: ColumnProfile, declared: DeclaredType | None, like: Any
-    ) -> ColumnType:
+    def decide(self, profile: ColumnProfile, declared: ColumnType | None, like: Any) -> ColumnType:
         """`like` is a value of the type that the field has in the collection, or `MISSING`."""
         if declared:
             return self._declared_type(profile, declared)
         if like is not MISSING:
             return self._stored_type(profile, like)
-        self._warn(profile, "padded", "has leading or trailing spaces, which are kept")
+        profile.warn("padded", "has leading or trailing spaces, which are kept")
         self._check_forms(profile)
         if profile.holds_codes():
             inferred = _text_type(profile, cell_text if self._delimiter is None else str)
@@ -108,14 +91,14 @@ class TypeInference:
             return int(cell)
         profile = ColumnProfile("")
         profile.add([0], [cell])
-        if profile.addresses or "rounded" in profile.traits:
+        if "address" in profile.traits or "rounded" in profile.traits:
             return cell
-        decimal = self._decimal or self._detect_separator(profile)
+        decimal = self._detect_separator(profile)
         return parse_number(cell, decimal) if decimal and kind in NUMBERS[decimal] else cell
 
-    def _declared_type(self, profile: ColumnProfile, declared: DeclaredType) -> ColumnType:
-        (name, parse), options = declared, self._options
-        if parse is None:
+    def _declared_type(self, profile: ColumnProfile, declared: ColumnType) -> ColumnType:
+        name, options = declared.name, self._options
+        if name == "auto":
             return ColumnType(name, self.per_cell, self._stated_separator(profile))
         is_number = name in ("decimal", "double", "int32", "int64")
         decimal = self._stated_separator(profile) if is_number else None
@@ -124,55 +107,57 @@ class TypeInference:
             if decimal and type(cell) is str and classify(cell) in NUMBERS[decimal]:
                 cell = normalize_number(cell, decimal)
             is_date = type(cell) is datetime and name == "date"
-            return cell if is_date else parse(cell_text(cell))
+            return cell if is_date else declared.convert(cell_text(cell))
 
         # With the other options, a blank cell has the effect that they specify.
         is_plain = options.parse_grace == "stop" and not options.columns_have_types
         is_nullable = (is_number or name == "date") and is_plain and not options.is_seed
-        return ColumnType(name, convert, decimal, is_nullable and self._has_nulls)
+        nulls = self._nulls(profile, has_nan=name in ("decimal", "double")) if is_nullable else ()
+        return ColumnType(name, convert, decimal, nulls)
+
+    def _nulls(self, profile: ColumnProfile, *, has_nan: bool = False) -> list[str]:
+        cells = () if self._options.basic_types else profile.placeholders
+        return [cell for cell in cells if not (has_nan and cell.strip().lower() == "nan")]
 
     def _stored_type(self, profile: ColumnProfile, like: Any) -> ColumnType:
         if type(like) is str:
             return ColumnType("text", cell_text if self._delimiter is None else str)
         is_number = type(like) in NUMBER_TYPES
-        decimal = self._decimal or self._detect_separator(profile) if is_number else None
-        order = type(like) is DatetimeMS and self._date_order(profile, may_stay_text=False)
-
-        def convert(cell: Any) -> Any:
-            return read_as(cell, like, decimal, order or "dmy")
-
+        decimal = self._detect_separator(profile) if is_number else None
+        is_date = type(like) is DatetimeMS
+        order = (is_date and self._date_order(profile, may_stay_text=False)) or "dmy"
         if is_number and type_name(like) != "decimal":
             self._check_digits(profile)
         name = type_name(like) if type(like) is not int else "number"
-        return ColumnType(name, convert, decimal, self._has_nulls, order or "dmy")
+        convert = partial(read_as, like=like, decimal=decimal, date_order=order)
+        return ColumnType(name, convert, decimal, self._nulls(profile, has_nan=is_number), order)
 
     def _date_type(self, profile: ColumnProfile) -> ColumnType | None:
         kinds = profile.examples.keys() - {Kind.MISSING}
         if kinds != {Kind.TEXT_DATE} or self._options.basic_types:
             return None
-        self._warn(profile, "invalid date", "is not a valid date, so the column stays text")
+        profile.warn("invalid date", "is not a valid date, so the column stays text")
         if "invalid date" in profile.traits or not (order := self._date_order(profile)):
             return ColumnType("text", str)
-        self._warn(profile, "microseconds", "is cut to milliseconds, as BSON stores a date")
-        return ColumnType("date", lambda cell: parse_date(cell, order), None, True, order)
+        profile.warn("microseconds", "is cut to milliseconds, as BSON stores a date")
+        return ColumnType(
+            "date", partial(parse_date, order=order), None, self._nulls(profile), order
+        )
 
     def _date_order(self, profile: ColumnProfile, *, may_stay_text: bool = True) -> str | None:
         """Return the order of day and month, which one date such as 1/31/2024 settles."""
         traits, given = profile.traits, self._options.date_order
-        orders = [
-            one for one in ([given] if given else ["dmy", "mdy"]) if f"not {one}" not in traits
-        ]
+        allowed = [given] if given else ["dmy", "mdy"]
+        orders = [one for one in allowed if f"not {one}" not in traits]
         if len(orders) == 1 or (orders and "either order" not in traits):
             return orders[0]
         if orders:
             line, cell = traits["either order"]
             cause = "may have the day or the month first; add --dateOrder dmy or --dateOrder mdy"
         else:
-            line, cell = (
-                traits[f"not {given}"] if given else max(traits["not dmy"], traits["not mdy"])
-            )
+            line, cell = max(traits[f"not {one}"] for one in allowed)
             cause = "has day and month in another order than "
-            cause += f"{given or 'an earlier date'}; correct it, or {type_flag(profile, 'string')}"
+            cause += f"{given or 'an earlier date'}; correct it, or {profile.flag('string')}"
         if self._options.is_seed and may_stay_text:
             return None
         raise TransferError(f"{excerpt(cell)} in column {excerpt(profile.name)} {cause}", line)
@@ -185,11 +170,8 @@ class TypeInference:
         if decimal is None:
             return ColumnType("text", str)
         self._check_digits(profile)
-        if Kind.NOT_FINITE in profile.examples or not self._has_nulls:
-            return ColumnType(
-                "number", lambda c: _number_or_text(c, decimal), decimal, self._has_nulls
-            )
-        return ColumnType("number", lambda cell: parse_number(cell, decimal), decimal, True)
+        nulls = self._nulls(profile, has_nan=True)
+        return ColumnType("number", lambda cell: parse_number(cell, decimal), decimal, nulls)
 
     def _stated_separator(self, profile: ColumnProfile) -> str | None:
         """Return the decimal separator of a column that is known to hold numbers."""
@@ -199,31 +181,24 @@ class TypeInference:
 
     def _decimal_separator(self, profile: ColumnProfile) -> str | None:
         """Return the separator with which every number of the column can be read, if any."""
-        decimal = self._decimal or self._detect_separator(profile)
+        decimal = self._detect_separator(profile)
         if decimal is None and not profile.decimal_separators() > {"."}:
             remedy = "if it is a number, give its decimal separator: --decimal , or --decimal ."
-            self._warn(
-                profile,
-                profile.first([*_WITH_COMMA, Kind.POINT_GROUPS]),
-                f"keeps the column text; {remedy}",
-            )
+            example = profile.first([*_WITH_COMMA, Kind.POINT_GROUPS])
+            profile.warn(example, f"keeps the column text; {remedy}")
             return None
         misfits = profile.examples.keys() & ANY_NUMBER - NUMBERS[decimal or "."]
-        misfit = (
-            profile.first(misfits)
-            if misfits
-            else decimal == "." and profile.traits.get("several points")
-        )
-        if misfit:
+        if misfits or (decimal == "." and "several points" in profile.traits):
             cause = f"is not a number with the decimal separator {decimal or '.'!r}"
-            self._warn(profile, misfit, f"{cause}, so the column stays text")
+            about = profile.first(misfits) if misfits else "several points"
+            profile.warn(about, f"{cause}, so the column stays text")
             return None
         return decimal
 
     def _detect_separator(self, profile: ColumnProfile) -> str | None:
         required = profile.decimal_separators()
-        if len(required) > 1:
-            return None
+        if self._decimal or len(required) > 1:
+            return self._decimal
         if profile.count(_GROUPED):
             return required.pop()
         if not profile.count([*_WITH_COMMA, Kind.POINT_GROUPS]):
@@ -248,88 +223,77 @@ class TypeInference:
 
     def _check_digits(self, profile: ColumnProfile) -> None:
         """Warn if the text of a number cannot be recovered from its value."""
-        for_codes = f"for codes, {type_flag(profile, 'string')}"
-        are_periods = profile.periods == profile.numbers_as_text
+        for_codes = f"for codes, {profile.flag('string')}"
+        are_periods = profile.trait_counts["period"] == profile.trait_counts["number as text"]
         if are_periods or len(profile.fraction_lengths) > 1:
-            self._warn(profile, "trailing zero", f"loses its last zero; {for_codes}")
+            profile.warn("trailing zero", f"loses its last zero; {for_codes}")
         if not (self._decimal or profile.decimal_separators()):
-            self._warn(profile, "several points", f"loses its points; {for_codes}")
-        remedy = f"to keep 34 digits, {type_flag(profile, 'decimal')}"
-        self._warn(profile, "rounded", f"is rounded to a double; {remedy}")
+            profile.warn("several points", f"loses its points; {for_codes}")
+        remedy = f"to keep 34 digits, {profile.flag('decimal')}"
+        profile.warn("rounded", f"is rounded to a double; {remedy}")
 
     def _check_forms(self, profile: ColumnProfile) -> None:
         """Warn about a column that an export or a spreadsheet has written for another type."""
         if not profile.examples:
             return
         first = profile.first(profile.examples)
-        counts = profile.exported_types + Counter(objectId=profile.counts[Kind.HEX_ID])
+        counts = {name: profile.trait_counts[name] for name in ("boolean", "json")}
+        counts["objectId"] = profile.counts[Kind.HEX_ID]
         counts["date"] = profile.counts[Kind.TEXT_DATE] * (self._delimiter is None)
         for name, count in counts.items():
             if count == profile.counts.total():
-                self._warn(profile, first, f"stays text; to convert it, {type_flag(profile, name)}")
+                profile.warn(first, f"stays text; to convert it, {profile.flag(name)}")
         is_serial = len(profile.examples) == 1 and _SERIAL.fullmatch(str(first.cell))
         if is_serial and DATE_COLUMN.search(profile.name):
-            self._warn(profile, first, "stays a number; if it is a date, format it as one")
+            profile.warn(first, "stays a number; if it is a date, format it as one")
         _, cell = profile.traits.get("apostrophe", (0, ""))
         if self._delimiter and self._options.unescape_formulas is None:
             if unescape_formula(cell) != unescape_formula(cell, None):
                 remedy = "if --escapeFormulas wrote it, add --unescapeFormulas"
-                self._warn(profile, "apostrophe", f"keeps its apostrophe; {remedy}")
+                profile.warn("apostrophe", f"keeps its apostrophe; {remedy}")
 
     def _explain_text(self, profile: ColumnProfile) -> None:
         """Warn if most cells of a text column look like numbers or dates."""
         numbers, half = profile.count(ANY_NUMBER), profile.counts.total() / 2
-        dates, others = (
-            profile.counts[Kind.TEXT_DATE],
-            profile.examples.keys() - {Kind.TEXT_DATE, Kind.MISSING},
-        )
+        others = profile.examples.keys() - {Kind.TEXT_DATE, Kind.MISSING}
         if profile.counts[Kind.SHORT_DATE] > half:
-            remedy = f"for dates, {type_flag(profile, 'date(LAYOUT)')} with a layout such as 1/2/06"
-            self._warn(profile, profile.first([Kind.SHORT_DATE]), f"has no century; {remedy}")
-        elif dates > half and others:
-            self._warn(profile, profile.first(others), "is not a date, so the column stays text")
+            remedy = f"for dates, {profile.flag('date(LAYOUT)')} with a layout such as 1/2/06"
+            profile.warn(profile.first([Kind.SHORT_DATE]), f"has no century; {remedy}")
+        elif profile.counts[Kind.TEXT_DATE] > half and others:
+            profile.warn(profile.first(others), "is not a date, so the column stays text")
         elif profile.count(_TEXT) and (
             numbers + profile.counts[Kind.FORMATTED] >= half
             or (numbers and Kind.OBJECT_ID in profile.examples)
         ):
             remedy = "remove units and symbols to import numbers"
             if numbers:
-                remedy = (
-                    f"correct it, or convert each cell separately: {type_flag(profile, 'auto')}"
-                )
+                remedy = f"correct it, or convert each cell separately: {profile.flag('auto')}"
             cause = "is not a number, so the column stays text"
-            self._warn(profile, profile.first(_TEXT), f"{cause}; {remedy}")
+            profile.warn(profile.first(_TEXT), f"{cause}; {remedy}")
 
     def _worksheet_type(self, profile: ColumnProfile) -> ColumnType:
         counts = {
-            "number": profile.count(ANY_NUMBER) - profile.numbers_as_text,
+            "number": profile.count(ANY_NUMBER) - profile.trait_counts["number as text"],
             "date": profile.counts[Kind.DATE],
             "boolean": profile.counts[Kind.BOOLEAN],
         }
         counts["text"] = profile.counts.total() - sum(counts.values())
-        is_nullable = self._has_nulls and counts["text"] == profile.counts[Kind.MISSING]
-        is_nullable &= bool(counts["number"] or counts["date"])
+        is_nullable = counts["text"] == profile.counts[Kind.MISSING]
+        is_nullable &= bool(counts["number"] or counts["date"]) and not self._options.basic_types
         names = [name for name, n in counts.items() if n and not (is_nullable and name == "text")]
-        words = {*_TEXT, Kind.MISSING, Kind.NOT_FINITE}
-        if profile.numbers_as_text and not profile.count(_TEXT):
-            remedy = f"for numbers, {type_flag(profile, 'double')}"
-            self._warn(profile, "number as text", f"is stored as text; {remedy}")
+        words = {*_TEXT, Kind.MISSING, Kind.INFINITE}
+        if profile.trait_counts["number as text"] and not profile.count(_TEXT):
+            remedy = f"for numbers, {profile.flag('double')}"
+            profile.warn("number as text", f"is stored as text; {remedy}")
         elif len(names) > 1 and profile.count(words) and not is_nullable:
-            self._warn(profile, profile.first(words), f"stays text among {names[0]}s")
+            profile.warn(profile.first(words), f"stays text among {names[0]}s")
         elif names == ["text"]:
             self._explain_text(profile)
         unconverted = _text_type(profile, lambda cell: cell)
         if names in ([], ["text"]):
             return unconverted
         name = names[0] if len(names) == 1 else "mixed"
-        return ColumnType(name, unconverted.convert, None, is_nullable)
-
-    def _warn(self, profile: ColumnProfile, about: Example | str, message: str) -> None:
-        """Warn about a cell, or about the first with a trait if there is one."""
-        if example := profile.traits.get(about) if isinstance(about, str) else about:
-            subject = f"{excerpt(example.cell)} in column {excerpt(profile.name)}"
-            problem = Problem(example.line, f"{subject} {message}")
-            self.warnings.setdefault(profile.name, set()).add(problem)
+        return ColumnType(name, unconverted.convert, None, self._nulls(profile) * is_nullable)
 
 
 def _text_type(profile: ColumnProfile, convert: Callable[[Any], Any]) -> ColumnType:
@@ -341,14 +305,3 @@ def _text_type(profile: ColumnProfile, convert: Callable[[Any], Any]) -> ColumnT
         "objectId" if ids == profile.counts.total() else "mixed",
         lambda cell: parse_object_id(cell) if classify(cell) is Kind.OBJECT_ID else convert(cell),
     )
-
-
-def _number_or_text(cell: str, decimal: str) -> Any:
-    kind = classify(cell)
-    if kind is Kind.NOT_FINITE:
-        return float(cell)
-    return parse_number(cell, decimal) if kind in ANY_NUMBER else cell
-
-
-def type_flag(profile: ColumnProfile, name: str) -> str:
-    return f"add --columnType {shlex.quote(f'{profile.name}={name}')}"

@@ -7,46 +7,7 @@ import re
 from datetime import datetime
 from typing import Any, Final
 
-from psdb.tools.transfer.cells.dates import DATE
-from psdb.tools.transfer.cells.forms import OBJECT_ID
-
-
-class Kind(enum.StrEnum):
-    """What a cell looks like, regardless of its column."""
-
-    BLANK = enum.auto()
-    NUMBER = enum.auto()
-    """`12` or `1e5`: a number without a separator."""
-    POINT = enum.auto()
-    """`1.5`: the point can only be a decimal separator."""
-    COMMA = enum.auto()
-    """`1,5`: the comma cannot be a thousands separator."""
-    POINT_GROUPS = enum.auto()
-    """`1.234`: the point may separate thousands."""
-    COMMA_GROUPS = enum.auto()
-    """`1,234`: the comma may separate thousands."""
-    GROUPED_POINT = enum.auto()
-    """`1,234.5`."""
-    GROUPED_COMMA = enum.auto()
-    """`1.234,5`."""
-    NOT_FINITE = enum.auto()
-    CODE = enum.auto()
-    """`007`, `0E8` or an integer beyond 64 bits: conversion to a number would destroy it."""
-    MISSING = enum.auto()
-    """A placeholder such as `n/a` or `#DIV/0!`."""
-    FORMATTED = enum.auto()
-    """`$5`, `12 %`, `3 kg` or `(3.5)`: text that is probably meant as a number."""
-    TEXT_DATE = enum.auto()
-    SHORT_DATE = enum.auto()
-    """`1/31/24`, whose century is unknown."""
-    OBJECT_ID = enum.auto()
-    """`ObjectId(…)`, as an export writes it."""
-    HEX_ID = enum.auto()
-    """24 hexadecimal digits, as Compass writes an ObjectId."""
-    TEXT = enum.auto()
-    DATE = enum.auto()
-    BOOLEAN = enum.auto()
-
+from psdb.tools.transfer.cells import dates, forms
 
 _SIGN: Final = "[-+\u2212]?"
 _SPACES: Final = "\u00a0\u202f'\u2019"
@@ -55,33 +16,54 @@ _WHOLE: Final = rf"(?:0|[1-9][0-9]{{0,2}}(?:[{_SPACES}][0-9]{{3}})+|[1-9][0-9]*)
 _GROUP: Final = "[1-9][0-9]{0,2}"
 _EXPONENT: Final = "(?:[eE][-+]?[0-9]{1,3})?"
 _ERROR: Final = r"#(?:[A-Z/0]+[!?]|N/A)"
-_PATTERNS: Final = {
-    Kind.OBJECT_ID: OBJECT_ID,
-    Kind.HEX_ID: "[0-9a-fA-F]{24}",
+
+
+class Kind(enum.StrEnum):
+    """What a cell looks like, regardless of its column. The first pattern that matches decides."""
+
+    BLANK = ""
+    OBJECT_ID = forms.OBJECT_ID
+    HEX_ID = "[0-9a-fA-F]{24}"
+    """An ObjectId as Compass writes it."""
     # Programs write exponents as 1e5, 1E+05 or 1.0E5, whereas 4E7 is a part number or an airport,
     # and 8812e45 is a hash.
-    Kind.CODE: rf"{_SIGN}0[0-9]+(?:[.,][0-9]+)?|[0-9]+E[0-9]+|[0-9]{{2,}}e[0-9]+",
-    Kind.NUMBER: rf"{_SIGN}{_WHOLE}{_EXPONENT}",
-    Kind.POINT_GROUPS: rf"{_SIGN}{_GROUP}(?:\.[0-9]{{3}})+",
-    Kind.COMMA_GROUPS: rf"{_SIGN}{_GROUP}(?:,[0-9]{{3}})+",
-    Kind.POINT: rf"{_SIGN}(?:{_WHOLE}\.[0-9]*|\.[0-9]+){_EXPONENT}",
-    Kind.COMMA: rf"{_SIGN}{_WHOLE}?,[0-9]+{_EXPONENT}",
-    Kind.GROUPED_POINT: rf"{_SIGN}{_GROUP}(?:,[0-9]{{3}})+\.[0-9]+",
-    Kind.GROUPED_COMMA: rf"{_SIGN}{_GROUP}(?:\.[0-9]{{3}})+,[0-9]+",
-    Kind.NOT_FINITE: r"(?ai:nan|[-+]?inf(?:inity)?)",
-    Kind.MISSING: rf"(?i:n/?a|n\.a\.|null|none|[-–—?.]|--|\\N)|NaT|<NA>|{_ERROR}",
-    Kind.TEXT_DATE: DATE,
-    Kind.SHORT_DATE: r"\d\d?(?:/\d\d?/|-[A-Z][a-z]{2}-)\d\d(?: [\d:]+)?",
-    Kind.FORMATTED: r"[-+\u2212($€£¥ ]*\d[\d,.\s]*(?:[-)%$€£¥]|(?<=\s)[A-Za-z]{1,3})?",
-}
-_CLASSIFIER: Final = re.compile("|".join(f"(?P<{kind}>{p})" for kind, p in _PATTERNS.items()))
+    CODE = rf"{_SIGN}0[0-9]+(?:[.,][0-9]+)?|[0-9]+E[0-9]+|[0-9]{{2,}}e[0-9]+"
+    """`007`, `0E8` or an integer beyond 64 bits: conversion to a number would destroy it."""
+    NUMBER = rf"{_SIGN}{_WHOLE}{_EXPONENT}"
+    """`12` or `1e5`: a number without a separator."""
+    POINT_GROUPS = rf"{_SIGN}{_GROUP}(?:\.[0-9]{{3}})+"
+    """`1.234`: the point may separate thousands."""
+    COMMA_GROUPS = rf"{_SIGN}{_GROUP}(?:,[0-9]{{3}})+"
+    """`1,234`: the comma may separate thousands."""
+    POINT = rf"{_SIGN}(?:{_WHOLE}\.[0-9]*|\.[0-9]+){_EXPONENT}"
+    """`1.5`: the point can only be a decimal separator."""
+    COMMA = rf"{_SIGN}{_WHOLE}?,[0-9]+{_EXPONENT}"
+    """`1,5`: the comma cannot be a thousands separator."""
+    GROUPED_POINT = rf"{_SIGN}{_GROUP}(?:,[0-9]{{3}})+\.[0-9]+"
+    """`1,234.5`."""
+    GROUPED_COMMA = rf"{_SIGN}{_GROUP}(?:\.[0-9]{{3}})+,[0-9]+"
+    """`1.234,5`."""
+    INFINITE = r"(?ai:[-+]?inf(?:inity)?)"
+    MISSING = rf"(?i:n/?a|nan|n\.a\.|null|none|[-–—?.]|--|\\N)|NaT|<NA>|{_ERROR}"
+    """A placeholder such as `n/a` or `#DIV/0!`. Among numbers, `NaN` is a value."""
+    TEXT_DATE = dates.DATE
+    SHORT_DATE = r"\d\d?(?:/\d\d?/|-[A-Z][a-z]{2}-)\d\d(?: [\d:]+)?"
+    """`1/31/24`, whose century is unknown."""
+    FORMATTED = r"[-+\u2212($€£¥ ]*\d[\d,.\s]*(?:[-)%$€£¥]|(?<=\s)[A-Za-z]{1,3})?"
+    """`$5`, `12 %`, `3 kg` or `(3.5)`: text that is probably meant as a number."""
+    TEXT = "(?s:.+)"
+    DATE = "a worksheet's date"
+    BOOLEAN = "a worksheet's boolean"
+
+
+_CLASSIFIER: Final = re.compile("|".join(f"(?P<{kind.name.lower()}>{kind})" for kind in Kind))
 _COMMON: Final = re.compile(
     r"(?P<number>-?[1-9][0-9]{0,17})|(?P<point>-?[1-9][0-9]{0,17}\.(?:[0-9]{4,20}|[0-9]{1,2}))"
     r"|(?P<text_date>20[0-9]{2}-[0-9]{2}-[0-9]{2}(?:[T ][0-9]{2}:[0-9]{2}:[0-9]{2}Z?)?)"
     r"|(?P<text>(?![0-9a-fA-F]{24}|ObjectId|[A-Za-z]+\.? \d)[^\W\d].{8}\s*\S(?s:.*))"
 )
 """The usual cells of some kinds, which this recognizes several times as fast as `_CLASSIFIER`."""
-_KINDS: Final[dict[str | None, Kind]] = {kind.value: kind for kind in Kind}
+_KINDS: Final[dict[str | None, Kind]] = {kind.name.lower(): kind for kind in Kind}
 _NATIVE_KINDS: Final = {bool: Kind.BOOLEAN, datetime: Kind.DATE}
 _NUMBER_CHARACTERS_MAX: Final = 100
 _TO_PYTHON: Final = {
@@ -107,12 +89,8 @@ def classify(cell: Any) -> Kind:
     if common := _COMMON.fullmatch(cell):
         return _KINDS[common.lastgroup]
     text = cell.strip()
-    if not text:
-        return Kind.BLANK
     match = _CLASSIFIER.fullmatch(text) if len(text) <= _NUMBER_CHARACTERS_MAX else None
-    if match is None:
-        return Kind.TEXT
-    kind = _KINDS[match.lastgroup]
+    kind = _KINDS[match.lastgroup] if match else Kind.TEXT
     if kind is Kind.NUMBER and len(text) > 4 and type(parse_number(text, ".")) is str:
         return Kind.CODE
     return kind
@@ -130,13 +108,13 @@ def normalize_number(cell: str, decimal: str) -> str:
 
 
 def parse_number(cell: str, decimal: str) -> int | float | str:
-    """Convert a cell of a kind in `NUMBERS[decimal]`. It is returned as is if it does not fit."""
+    """Convert a cell of a column of numbers. It is returned as is if it does not fit."""
     text = cell if cell.isdigit() else normalize_number(cell, decimal)
     try:
         if text.lstrip("+-").isdigit():
             whole = int(text)
             return whole if -(2**63) <= whole < 2**63 else cell
         number = float(text)
-    except ValueError:  # `1.234.567` with a decimal point
+    except ValueError:  # a placeholder, or `1.234.567` with a decimal point
         return cell
-    return cell if abs(number) == float("inf") else number
+    return cell if abs(number) == float("inf") and text[-1].isdigit() else number

@@ -15,7 +15,7 @@ from psdb.tools.transfer.cells.forms import NUMBER_TYPES, cell_text, parse_like
 from psdb.tools.transfer.cells.kinds import NUMBERS, Kind, classify, normalize_number
 from psdb_base.documents.values import MISSING
 
-_WIDE_INTEGER: Final = re.compile(r"-?[1-9][0-9]{18,}")
+_OTHER_NUMBER: Final = re.compile(r"-?[1-9][0-9]{18,}|\s*(?i:nan)\s*")
 _WITHOUT_COMMA: Final = frozenset({Kind.NUMBER, Kind.POINT, Kind.POINT_GROUPS, Kind.GROUPED_POINT})
 
 
@@ -46,7 +46,7 @@ def read_as(cell: Any, like: Any, decimal: str | None, date_order: str) -> Any:
 def _number(text: str, like: Any, decimal: str | None) -> Any:
     """A number that the stored type cannot hold gets a wider one."""
     kinds, kind = NUMBERS[decimal] if decimal else _WITHOUT_COMMA, classify(text)
-    if kind not in kinds and kind is not Kind.NOT_FINITE and not _WIDE_INTEGER.fullmatch(text):
+    if kind not in kinds and kind is not Kind.INFINITE and not _OTHER_NUMBER.fullmatch(text):
         raise ValueError(text)
     text = normalize_number(text, decimal or ".")
     if type(like) is Decimal128:

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Final, TextIO
+from typing import Any, Final, TextIO
 
-from psdb.tools.transfer.errors import Problem, TransferError, excerpt
+from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.extended_json.values import JsonSyntaxError, Losses, parse_document
+from psdb_base.possessive import any_number_of
 
 _CHUNK_CHARACTERS: Final = 256 * 1024
 _DOCUMENT_CHARACTERS_MAX: Final = 256 * 1024 * 1024
 """Bounds the buffer. Indented, canonical JSON can be many times larger than its 16 MB of BSON."""
-_TOKEN: Final = re.compile(r"[^ \t\r\n\ufeff]")
+_SPACE: Final = r"[ \t\r\n\ufeff]*+"
+_SPACE_AND_COMMENTS: Final = _SPACE + any_number_of(rf"(?://.*\n|/\*(?s:.*?)\*/){_SPACE}")
 _LEGACY_SYNTAX: Final = re.compile(r"[\w$]+\s*[:(]|new |['/}\]]")
 
 
@@ -22,13 +24,12 @@ class JsonReader:
     def __init__(self, source: TextIO, *, legacy: bool, has_decimals: bool = True) -> None:
         self._source = source
         self._legacy = legacy
+        self._skip: Any = re.compile(_SPACE_AND_COMMENTS if legacy else _SPACE).match
         self._buffer = ""
         self._position = 0
         self._line = 1
         self._count = 0
-        self._losses = Losses(has_decimals=has_decimals)
-        self.warnings: dict[str, Problem] = {}
-        """The first warning of each kind."""
+        self.losses = Losses(has_decimals=has_decimals)
         self.is_array = self._peek() == "["
 
     def __iter__(self) -> Iterator[tuple[int, bytes]]:
@@ -57,27 +58,11 @@ class JsonReader:
     def _peek(self) -> str:
         """Advance to the next token and return its first character, or "" at the end."""
         while True:
-            token = _TOKEN.search(self._buffer, self._position)
-            self._advance(len(self._buffer) if token is None else token.start())
-            if token is None:
-                if not self._read_more():
-                    return ""
-            elif not (self._legacy and token[0] == "/" and self._skip_comment()):
-                return token[0]
-
-    def _skip_comment(self) -> bool:
-        while True:
+            self._advance(self._skip(self._buffer, self._position).end())
             opening = self._buffer[self._position : self._position + 2]
-            closing = {"//": "\n", "/*": "*/"}.get(opening)
-            if closing is None and len(opening) == 2:
-                return False
-            if closing and (end := self._buffer.find(closing, self._position + 2)) >= 0:
-                self._advance(end + len(closing))
-                return True
-            if not self._read_more():
-                if opening == "//":
-                    self._advance(len(self._buffer))
-                return opening == "//"
+            is_open_comment = self._legacy and opening in ("/", "//", "/*")
+            if (opening and not is_open_comment) or not self._read_more():
+                return "" if is_open_comment and opening == "//" else opening[:1]
 
     def _advance(self, position: int) -> None:
         self._line += self._buffer.count("\n", self._position, position)
@@ -95,11 +80,12 @@ class JsonReader:
 
     def _document(self) -> tuple[int, bytes]:
         self._count += 1
-        line, failed_at = self._line, -1
+        line = self.losses.line = self._line
+        failed_at = -1
         while True:
             try:
                 raw, end = parse_document(
-                    self._buffer, self._position, legacy=self._legacy, losses=self._losses
+                    self._buffer, self._position, legacy=self._legacy, losses=self.losses
                 )
             except JsonSyntaxError as error:
                 # The buffer may end inside the document. The error is real if more text does not
@@ -116,9 +102,6 @@ class JsonReader:
                 ) from error
             else:
                 self._advance(end)
-                while self._losses.found:
-                    kind, message = self._losses.found.popitem()
-                    self.warnings.setdefault(kind, Problem(line, message))
                 return line, raw
 
     def _syntax_error(self, error: JsonSyntaxError) -> TransferError:

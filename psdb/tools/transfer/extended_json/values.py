@@ -15,7 +15,7 @@ from psdb.tools import notation
 from psdb.tools.constructors import CONSTRUCTORS, Constructor
 from psdb.tools.notation import OldForms
 from psdb.tools.transfer.doubles import is_rounded, may_be_rounded
-from psdb.tools.transfer.errors import excerpt
+from psdb.tools.transfer.errors import Problem, excerpt
 from psdb_base.documents.values import UNDEFINED, Symbol
 from psdb_base.encoding import bson_codec, extjson
 from psdb_base.errors import MongoError
@@ -33,19 +33,23 @@ class JsonSyntaxError(ValueError):
 
 
 class Losses:
-    """Parses JSON, and notes what BSON cannot keep of it. `found` has a message of each kind."""
+    """Parses JSON, and notes what BSON cannot keep of it. `found` has the first of each kind."""
 
     def __init__(self, *, has_decimals: bool = True) -> None:
         self._has_decimals = has_decimals
-        self.found: dict[str, str] = {}
+        self.line = 1
+        self.found: dict[str, Problem] = {}
         self.decoder = json.JSONDecoder(object_pairs_hook=self._object, parse_float=self.double)
+
+    def _note(self, kind: str, message: str) -> None:
+        self.found.setdefault(kind, Problem(self.line, message))
 
     def _object(self, pairs: list[tuple[str, Any]]) -> Any:
         """Unwrap types while parsing, which saves a pass. Raises MongoError for a rare form."""
         fields = dict(pairs)
         if len(fields) < len(pairs):
             ((name, _),) = Counter(name for name, _ in pairs).most_common(1)
-            self.found["name"] = f"the field {excerpt(name)} is repeated; its last value is stored"
+            self._note("name", f"the field {excerpt(name)} is repeated; its last value is stored")
         if not pairs or pairs[0][0] not in extjson.TYPE_TAGS:
             return fields
         if len(fields) == 1 and type(date := fields.get("$date")) is Int64:
@@ -54,10 +58,8 @@ class Losses:
 
     def double(self, text: str) -> float:
         if may_be_rounded(text) and is_rounded(text):
-            self.found["digits"] = (
-                f"{excerpt(text)} is rounded to a double; to keep 34 digits, write it as "
-                '{"$numberDecimal": "…"}'
-            )
+            remedy = 'to keep 34 digits, write it as {"$numberDecimal": "…"}'
+            self._note("digits", f"{excerpt(text)} is rounded to a double; {remedy}")
         return float(text)
 
     def wide_integer(self, text: str) -> Any:
@@ -69,7 +71,7 @@ class Losses:
     def text(self, text: str) -> str:
         if _SURROGATE.search(text) is None:
             return text
-        self.found["surrogate"] = "half of a surrogate pair, such as \\ud83d, becomes U+FFFD"
+        self._note("surrogate", "half of a surrogate pair, such as \\ud83d, becomes U+FFFD")
         return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
 
 

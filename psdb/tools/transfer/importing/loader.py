@@ -84,7 +84,7 @@ def load(
             pending.append(pool.submit(_write, collection, batch, options))
             if merge:
                 wait_until(0)
-                result.warnings = merge.warnings()
+                result.warnings = sorted(merge.merger.warnings.values())
         wait_until(0)
 
 
@@ -92,19 +92,18 @@ def _write(
     collection: Collection[Any], batch: Batch, options: WriteOptions
 ) -> tuple[int, list[Problem], int]:
     """Write one batch, and return the arguments of `LoadResult.add`."""
-    if not batch.lines:
-        return 0, batch.rejected, batch.unchanged
+    first = next(iter(batch.operations), None)
+    if first is None or type(first) is Problem:
+        return 0, batch.operations, batch.unchanged
     try:
-        if batch.command:
-            reply: Any = _run_command(collection, batch.command, options)
+        if type(first) is dict:
+            reply: Any = _run_command(collection, first, options)
         else:
             outcome = collection.bulk_write(
-                batch.operations,
-                ordered=options.ordered,
-                bypass_document_validation=options.bypass_validation,
+                batch.operations, options.ordered, options.bypass_validation
             )
             if not outcome.acknowledged:
-                return len(batch.operations), batch.rejected, batch.unchanged
+                return len(batch.operations), [], batch.unchanged
             reply = outcome.bulk_api_result
     except BulkWriteError as error:
         reply = error.details
@@ -117,9 +116,7 @@ def _write(
         Problem(batch.lines[row["index"]], describe_rejection(row)) for row in reply["writeErrors"]
     ]
     written = sum(reply.get(name, 0) for name in ("nInserted", "nMatched", "nUpserted", "nRemoved"))
-    if errors and options.ordered:
-        return written, errors, 0
-    return written, errors + batch.rejected, batch.unchanged
+    return written, errors, 0 if errors and options.ordered else batch.unchanged
 
 
 def _run_command(collection: Collection[Any], fields: Document, options: WriteOptions) -> Document:

@@ -6,9 +6,9 @@ therefore asks for every reading of a cell.
 
 from __future__ import annotations
 
-from collections import Counter
+import operator
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
 from itertools import islice, permutations, product
 from math import factorial, prod
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -33,7 +33,7 @@ _READINGS_MAX: Final = 200
 """Bounds the combinations for a key that spans several columns."""
 _CANDIDATES_MAX: Final = 16
 """The number of documents that are compared with a row if its key is not unique."""
-_QUERY_VALUES: Final = 20_000
+_VALUE_BYTES: Final = 50
 _PLAIN_IDS: Final = (int, Int64, ObjectId, str)
 
 
@@ -43,13 +43,6 @@ class TableRow(NamedTuple):
     line: int
     cells: list[Any]
     values: list[Any]
-
-
-@dataclass
-class _Search:
-    row: TableRow
-    keys: list[_Readings]
-    found: list[Document] = field(default_factory=list)
 
 
 class Matcher:
@@ -70,7 +63,7 @@ class Matcher:
         self._code_widths = {len(one) for one in stored if type(one) is str and one[:1] == "0"}
         self._collection = collection.with_options(read_preference=ReadPreference.PRIMARY)
         self._columns = columns
-        self._keys = keys
+        self._keys = list(keys)
         self.key_columns = {
             key: [
                 index
@@ -79,6 +72,7 @@ class Matcher:
             ]
             for key in {"_id", *keys}
         }
+        self.key_indexes = [index for key in keys for index in self.key_columns[key]]
 
     def has_blank_id(self, row: TableRow) -> bool:
         return all(row.cells[index] in ("", MISSING) for index in self.key_columns["_id"])
@@ -90,26 +84,20 @@ class Matcher:
         """
         ids = Counter(key for one in documents if type(key := one.get("_id")) in _PLAIN_IDS)
         query = {"_id": {"$in": [key for key, count in ids.items() if count == 1]}}
-        is_useful = ids and list(self._keys) == ["_id"]
+        is_useful = ids and self._keys == ["_id"]
         return set(read_raw(self._collection, query)) if is_useful else set()
 
-    def candidates(self, rows: Sequence[TableRow]) -> list[list[Document]]:
-        """Return the documents that have each row's key, the most similar one first."""
+    def candidates(self, rows: Sequence[TableRow]) -> dict[int, list[Document]]:
+        """Return the documents that have each row's key by its line, the most similar one first."""
         found: dict[int, list[Document]] = {row.line: [] for row in rows}
         for keys, read in self._attempts():
-            searches = [
-                _Search(row, wanted)
-                for row in rows
-                if not found[row.line] and (wanted := read(row))
-            ]
-            self._search(keys, searches)
-            for search in searches:
-                matches = search.found
-                if keys != list(self._keys):
-                    matches = [one for one in matches if self._has_key(search.row, one)]
-                found[search.row.line] = matches
+            searches = [(row, one) for row in rows if not found[row.line] and (one := read(row))]
+            for block in in_blocks(searches, lambda search: len(search[1][0]) * _VALUE_BYTES):
+                for row, document in self._search(keys, block):
+                    if keys == self._keys or self._has_key(row, document):
+                        found[row.line].append(document)
         self._rank([(row, found[row.line]) for row in rows if len(found[row.line]) > 1])
-        return list(found.values())
+        return found
 
     def _attempts(self) -> Iterator[tuple[list[str], Callable[[TableRow], list[_Readings]]]]:
         """Yield the fields of each query, and a function that returns a row's values for them."""
@@ -120,9 +108,8 @@ class Matcher:
         if len(id_names) > 1:
             yield ["_id"], lambda row: [self._readings(row, "_id", reorder=True)]
             yield id_names, self._id_field_readings
-        keys = list(self._keys)
-        if keys != ["_id"] and any(self.key_columns[key] for key in keys):
-            yield keys, lambda row: [self._readings(row, key) for key in keys]
+        if self._keys != ["_id"] and self.key_indexes:
+            yield self._keys, lambda row: [self._readings(row, key) for key in self._keys]
 
     def _id_field_readings(self, row: TableRow) -> list[_Readings]:
         """Search by field only if a row has too many combinations, because that needs a scan."""
@@ -134,20 +121,12 @@ class Matcher:
 
     def _rank(self, contested: list[tuple[TableRow, list[Document]]]) -> None:
         """Sort the candidates of each row. A document that equals another row comes last."""
-        scores = {
-            (row.line, id(one)): self._similarity(row, one)
-            for row, matches in contested
-            for one in matches
-        }
         width = len(self._columns)
-        taken = {key for (_, key), score in scores.items() if score >= width}
-        for row, matches in contested:
-            own = {id(one): scores[row.line, id(one)] for one in matches}
-            ranks = {key: s - width * (s < width and key in taken) for key, s in own.items()}
-            matches[:] = [
-                one
-                for *_, one in sorted((-ranks[id(one)], n, one) for n, one in enumerate(matches))
-            ]
+        scores = [{id(one): self._similarity(row, one) for one in docs} for row, docs in contested]
+        taken = {key for own in scores for key, score in own.items() if score >= width}
+        for (_, matches), own in zip(contested, scores, strict=True):
+            ranks = {key: width * (s < width and key in taken) - s for key, s in own.items()}
+            matches.sort(key=lambda one: ranks[id(one)])
 
     def _readings(self, row: TableRow, key: str, *, reorder: bool = False) -> _Readings:
         indexes = self.key_columns[key]
@@ -165,8 +144,8 @@ class Matcher:
             return [*blanks, ""]
         column = self._columns[index]
         # A placeholder such as `NA` is read as null, but must not match the documents with no key.
-        values = [] if value is None and column.type.is_nullable else [value]
-        if not (column.declared and column.declared.parse):
+        values = [] if cell in column.type.nulls and value is None else [value]
+        if not column.has_declared_type:
             values += readings(cell)
         if not column.declared and (text := cell_text(cell)).isdigit():
             values += map(text.zfill, self._code_widths)
@@ -181,36 +160,34 @@ class Matcher:
             document: Document = {}
             for index, value in zip(indexes, values, strict=True):
                 if value is not MISSING:
-                    set_path(document, self._columns[index].path[depth:], value, row.line, pad=True)
+                    path = self._columns[index].path[depth:]
+                    set_path(document, path, value, row.line, mode="pad")
             # Equality depends on the order of the fields, which a table does not record.
             yield from map(dict, permutations(document.items())) if reorder else [document]
 
-    def _search(self, keys: list[str], searches: list[_Search]) -> None:
-        by_first_key: dict[bytes, list[_Search]] = {}
-        for count, search in enumerate(searches, 1):
-            for sort_key in search.keys[0]:
-                by_first_key.setdefault(sort_key, []).append(search)
-            if len(by_first_key) > _QUERY_VALUES or (by_first_key and count == len(searches)):
-                self._query(keys, by_first_key)
-                by_first_key = {}
-
-    def _query(self, keys: list[str], by_first_key: dict[bytes, list[_Search]]) -> None:
-        values: list[_Readings] = [{} for _ in keys]
-        for searches in by_first_key.values():
-            for search in searches:
-                for wanted, own in zip(values, search.keys, strict=True):
-                    wanted.update(own)
-        query = {key: {"$in": list(one.values())} for key, one in zip(keys, values, strict=True)}
-        for document in _read(self._collection, query):
-            first, *rest = (order.key(key_value(document, key)) for key in keys)
-            waiting = by_first_key.get(first, [])
-            for search in waiting:
-                if all(own in known for own, known in zip(rest, search.keys[1:], strict=True)):
-                    search.found.append(document)
-            waiting[:] = (search for search in waiting if len(search.found) < _CANDIDATES_MAX)
+    def _search(
+        self, keys: list[str], searches: list[tuple[TableRow, list[_Readings]]]
+    ) -> Iterator[tuple[TableRow, Document]]:
+        """Yield each row with the documents that have one of its readings in every key."""
+        query, by_first_key, counts = {}, defaultdict(list), Counter[int]()
+        for at, key in enumerate(keys):
+            values = {code: value for _, wanted in searches for code, value in wanted[at].items()}
+            query[key] = {"$in": list(values.values())}
+        for row, (firsts, *others) in searches:
+            for first in firsts:
+                by_first_key[first].append((row, others))
+        for raws in in_blocks(read_raw(self._collection, query), len):
+            for document in bson_codec.decode_all(raws):
+                first, *rest = (order.key(key_value(document, key)) for key in keys)
+                waiting = by_first_key.get(first, [])
+                for row, others in waiting:
+                    if all(map(operator.contains, others, rest)):
+                        counts[row.line] += 1
+                        yield row, document
+                waiting[:] = (one for one in waiting if counts[one[0].line] < _CANDIDATES_MAX)
 
     def _has_key(self, row: TableRow, document: Document) -> bool:
-        indexes = [index for key in self._keys for index in self.key_columns[key]]
+        indexes = self.key_indexes
         return bool(indexes) and all(self._is_unedited(row, index, document) for index in indexes)
 
     def _similarity(self, row: TableRow, document: Document) -> float:
@@ -218,8 +195,7 @@ class Matcher:
         score = sum(self._is_unedited(row, index, document) for index in range(len(row.cells)))
         return score + 0.5 * all(
             order.equal(row.values[index], self._columns[index].find(document)[1])
-            for key in self._keys
-            for index in self.key_columns[key]
+            for index in self.key_indexes
         )
 
     def _is_unedited(self, row: TableRow, index: int, document: Document) -> bool:
@@ -235,11 +211,6 @@ def _by_sort_key(values: Iterable[Any]) -> _Readings:
         if value is not UNDEFINED and value is not MISSING and type(value) is not Regex
         if not (type(value) is dict and next(iter(value), "")[:1] == "$" and "$ref" not in value)
     }
-
-
-def _read(collection: Collection[Any], query: Document) -> Iterator[Document]:
-    for raws in in_blocks(read_raw(collection, query), len):
-        yield from bson_codec.decode_all(raws)
 
 
 def key_value(document: Document, path: str) -> Any:

@@ -14,13 +14,12 @@ from decimal import Decimal
 from typing import Any, Final
 
 from psdb.tools.transfer.cells import forms, kinds
-from psdb.tools.transfer.cells.inference import type_flag
 from psdb.tools.transfer.cells.stored_types import read_as, shows_type
 from psdb.tools.transfer.errors import ConflictError, Problem, excerpt
 from psdb.tools.transfer.importing.matching import TableRow
 from psdb.tools.transfer.importing.reader import CheckedInput
 from psdb.tools.transfer.tables.columns import Column
-from psdb.tools.transfer.tables.field_paths import FieldPath, value_at
+from psdb.tools.transfer.tables.field_paths import FieldPath, dotted, set_path, value_at
 from psdb.tools.transfer.workbooks.export_record import ExportRecord, digest
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
@@ -33,18 +32,13 @@ _OVERWRITE: Final = "export again and repeat the edit, or add --overwrite to wri
 
 
 class Merger:
-    """Edits documents in memory.
+    """Edits documents in memory. `record` has no rows unless the table is an exported workbook."""
 
-    Attributes:
-        warnings: The first change of type in each column.
-        inferred: The columns in which an inferred type was used, whose warnings therefore apply.
-    """
-
-    def __init__(self, checked: CheckedInput, record: ExportRecord | None) -> None:
+    def __init__(self, checked: CheckedInput, record: ExportRecord) -> None:
         self._columns, self._record = checked.columns, record
         self._is_strict = checked.options.parse_grace == "stop" and not checked.options.basic_types
-        self.warnings: dict[str, Problem] = {}
-        self.inferred: set[str] = set()
+        self.warnings: dict[object, Problem] = {}
+        """The first change of type in each column, and the doubts about inferred types in use."""
         self._paths: dict[str, FieldPath] = {}
         for column in self._columns:
             for path, value in map(column.find, checked.sample):
@@ -54,8 +48,9 @@ class Merger:
 
     def was_deleted(self, row: TableRow) -> bool:
         """Return whether a row without a stored document was exported, and has not been edited."""
-        exported = self._record.find(row.cells) if self._record else {}
-        if not all(self._is_exported(row.cells[index], old) for index, old in exported.items()):
+        exported = self._record.find(row.cells)
+        pairs = zip(row.cells, self._record.headings, strict=True)
+        if any(self._differs(cell, exported.get(heading)) for cell, heading in pairs):
             cause = "the row was edited, but its document has been deleted or has another key"
             raise ConflictError(f"{cause}; {_OVERWRITE}", row.line)
         return bool(exported)
@@ -65,7 +60,7 @@ class Merger:
         changed, cleared = [], []
         for index, (column, cell, value) in enumerate(zip(self._columns, *row[1:], strict=True)):
             path, stored = column.find(document)
-            is_declared = column.declared is not None and column.declared.parse is not None
+            is_declared = column.has_declared_type
             if cell is MISSING or (type(cell) is str and cell == stored and not is_declared):
                 continue
             if stored is MISSING:
@@ -80,7 +75,7 @@ class Merger:
                 value = self._read(column, cell, value, stored)
             if not order.identical(value, stored) and self._may_write(row, index, stored):
                 self._check(row.line, column, cell, value, stored)
-                changed.append(_assign(document, path, value))
+                changed.append(set_path(document, path, value, row.line, mode="replace"))
         return changed + [_remove(document, path) for path in reversed(cleared)]
 
     def _read(self, column: Column, cell: Any, inferred: Any, stored: Any) -> Any:
@@ -96,22 +91,23 @@ class Merger:
             return stored if type(value) is type(stored) and order.equal(value, stored) else value
         return inferred
 
-    def _is_exported(self, cell: Any, exported: str) -> bool:
-        return cell is MISSING or bool(self._record and digest(cell, self._record.uuid) == exported)
+    def _differs(self, cell: Any, old: str | None) -> bool:
+        return bool(old) and cell is not MISSING and digest(cell, self._record.uuid) != old
 
     def _may_write(self, row: TableRow, index: int, stored: Any) -> bool:
         """Return False for an unedited cell that differs because the database has changed."""
-        exported = self._record.find(row.cells).get(index) if self._record else None
-        if exported is None:
+        column = self._columns[index]
+        exported = self._record.find(row.cells).get(self._record.headings[index])
+        if exported is None or self._differs(row.cells[index], exported):
+            self._check_unchanged(row.line, column.name, stored, exported)
             return True
-        is_edited = not self._is_exported(row.cells[index], exported)
-        if self._is_exported(forms.worksheet_cell(stored), exported):
-            return is_edited or self._columns[index].declared is not None
-        if is_edited:
-            cause = f"column {excerpt(self._columns[index].name)} was edited, but the database has "
-            cause += f"changed it to {excerpt(forms.format_cell(stored))} since the export"
-            raise ConflictError(f"{cause}; {_OVERWRITE}", row.line)
-        return False
+        return bool(column.declared) and not self._differs(forms.worksheet_cell(stored), exported)
+
+    def _check_unchanged(self, line: int, name: str, stored: Any, exported: str | None) -> None:
+        if exported and self._differs(forms.worksheet_cell(stored), exported):
+            cause = f"column {excerpt(name)} was edited, but the database has changed it to "
+            cause += f"{excerpt(forms.format_cell(stored))} since the export"
+            raise ConflictError(f"{cause}; {_OVERWRITE}", line)
 
     def _check(self, line: int, column: Column, cell: Any, value: Any, stored: Any) -> None:
         """Stop before a damaged cell is written, and report a change of type."""
@@ -123,14 +119,14 @@ class Merger:
         if column.declared:
             return
         if _has_lost_digits(forms.cell_text(cell), old, like):
-            flag = type_flag(column.profile, "string" if type(like) is str else "auto")
+            flag = column.profile.flag("string" if type(like) is str else "auto")
             raise ConflictError(
                 f"{subject} has lost digits{f' of {excerpt(old)}' if old else ''}, as when a "
                 f"spreadsheet opens a CSV file; edit an .xlsx export, or {flag} to write it",
                 line,
             )
         if like is MISSING:
-            self.inferred.add(column.profile.name)
+            self.warnings |= {one: one for one in column.profile.warnings}
         elif value is not None and (cell != "" or like is stored) and _changes_type(value, like):
             cause = f"{subject} is not of the stored type, {type_name(like)}"
             remedy = "correct it, or choose a type with --columnType"
@@ -139,12 +135,32 @@ class Merger:
             message = f"{cause}, and becomes {type_name(value)}; {remedy}"
             self.warnings.setdefault(column.name, Problem(line, message))
 
-    def prune(self, document: Document) -> bool:
+    def prune(self, row: TableRow, document: Document) -> bool:
         """Remove the fields that have no column, as a replacement does; return whether any had."""
-        if self._record and self._record.has_all_columns:
-            return False  # those fields were not exported, so no edit has removed them
+        if self._record.uuid and self._record.has_all_columns:
+            return False
         paths = {column.find(document)[0] for column in self._columns} | {("_id",)}
-        return _prune(document, paths)
+        parents = {path[:length] for path in paths for length in range(len(path))}
+        exported, removed = self._record.find(row.cells), []
+
+        def is_unwanted(path: FieldPath, value: Any) -> bool:
+            if path in paths:
+                return False
+            if old := exported.get(digest(dotted(path), self._record.uuid)):
+                self._check_unchanged(row.line, dotted(path), value, old)
+            # A workbook removes only the fields whose columns were deleted.
+            if path not in parents and (old or not self._record.uuid):
+                return True
+            if type(value) not in (dict, list) or not value:
+                return False
+            for key in reversed(list(value) if type(value) is dict else range(len(value))):
+                is_removable = type(key) is str or key == len(value) - 1
+                if is_unwanted((*path, key), value[key]) and is_removable:
+                    removed.append(value.pop(key))
+            return not value and path not in parents
+
+        is_unwanted((), document)
+        return bool(removed)
 
 
 def _changes_type(value: Any, like: Any) -> bool:
@@ -172,24 +188,6 @@ def _has_lost_digits(new: str, old: str, like: Any) -> bool:
     )
 
 
-def _assign(document: Document, path: FieldPath, value: Any) -> FieldPath:
-    """Set a value, and return the shortest path whose value had to be replaced or created."""
-    container: Any = document
-    replaced = path
-    for depth, key in enumerate(path, 1):
-        if type(key) is int:
-            container += [None] * (key + 1 - len(container))
-        if depth == len(path):
-            container[key] = value
-            break
-        kind = list if type(path[depth]) is int else dict
-        if type(value_at(container, (key,))) is not kind:
-            container[key] = kind()
-            replaced = min(replaced, path[:depth], key=len)
-        container = container[key]
-    return replaced
-
-
 def _remove(document: Document, path: FieldPath) -> FieldPath:
     """Remove an array element or its field, and return the path of the changed container."""
     parent, key = value_at(document, path[:-1]), path[-1]
@@ -199,19 +197,3 @@ def _remove(document: Document, path: FieldPath) -> FieldPath:
     del parent[key]
     is_empty_element = not parent and type(path[-2]) is int
     return _remove(document, path[:-1]) if is_empty_element else path[:-1]
-
-
-def _prune(container: Any, paths: set[FieldPath]) -> bool:
-    if () in paths or type(container) not in (dict, list):
-        return False
-    below: dict[str | int, set[FieldPath]] = {}
-    for path in paths:
-        below.setdefault(path[0], set()).add(path[1:])
-    size = len(container)
-    if type(container) is list:
-        del container[max((key for key in below if type(key) is int), default=-1) + 1 :]
-    else:
-        for name in container.keys() - below.keys():
-            del container[name]
-    inner = [_prune(value_at(container, (key,)), rest) for key, rest in below.items()]
-    return len(container) < size or any(inner)

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice, takewhile
-from typing import Any, Final
+from typing import Any
 
 from pymongo import DeleteOne, InsertOne, ReplaceOne, UpdateOne
 from pymongo.collection import Collection
 
-from psdb.tools.transfer.cells.inference import type_flag
 from psdb.tools.transfer.errors import ConflictError, Problem, TransferError, excerpt
 from psdb.tools.transfer.importing.matching import Matcher, TableRow, key_value
 from psdb.tools.transfer.importing.merging import Merger
@@ -26,48 +26,49 @@ from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 
-_BATCH_DOCUMENTS: Final = 1000
-_BATCH_BYTES: Final = 8 * 1024 * 1024
-
 
 @dataclass
 class Batch:
-    """Write operations with their input lines, and the documents that did not become one.
+    """The operations of a bulk write with their input lines, and the number of rows that need none.
 
-    `command` replaces a single write that needs an option which `bulk_write` lacks.
+    A single operation may instead be the `Problem` of a rejected document, or the fields of a
+    command that needs an option which `bulk_write` lacks.
     """
 
     operations: list[Any] = field(default_factory=list)
     lines: list[int] = field(default_factory=list)
-    rejected: list[Problem] = field(default_factory=list)
     unchanged: int = 0
-    command: Document | None = None
-
-    def add(self, line: int, operation: Any) -> None:
-        if operation is not None:
-            self.operations.append(operation)
-            self.lines.append(line)
 
 
 def document_batches(checked: CheckedInput, options: WriteOptions) -> Iterator[Batch]:
     """Yield the operations that do not depend on the stored documents."""
-    batch, size = Batch(), 0
-    for line, raw in checked.spool:
+    for block in checked.spool.blocks():
+        yield from _batches(block, lambda document: _operation(document[1], options), options)
+
+
+def _batches(
+    rows: Iterable[Any],
+    operation_of: Callable[[Any], Any],
+    options: WriteOptions,
+    unchanged: int = 0,
+) -> Iterator[Batch]:
+    """Each row begins with its line."""
+    batch = Batch(unchanged=unchanged)
+    for row in rows:
         try:
-            operation = _operation(raw, options)
+            operation = operation_of(row)
+        except ConflictError:
+            raise
         except TransferError as error:
-            batch.rejected.append(Problem(line, str(error)))
+            operation = Problem(row[0], str(error))
+        if isinstance(operation, dict | Problem):
+            yield from (batch, Batch([operation], [row[0]]))
+            batch = Batch()
+        elif operation is None:
+            batch.unchanged += options.mode != "delete"
         else:
-            if isinstance(operation, dict):
-                yield batch
-                yield Batch(lines=[line], command=operation)
-                batch, size = Batch(), 0
-                continue
-            batch.add(line, operation)
-        size += len(raw)
-        if batch.rejected or len(batch.lines) == _BATCH_DOCUMENTS or size > _BATCH_BYTES:
-            yield batch
-            batch, size = Batch(), 0
+            batch.operations.append(operation)
+            batch.lines.append(row[0])
     yield batch
 
 
@@ -84,49 +85,36 @@ class TableMerge:
         self._checked, self._options = checked, options
         sample = [] if options.mode == "delete" else checked.sample
         self._matcher = Matcher(collection, checked.columns, options.upsert_fields, sample)
-        by_key = self._matcher.key_columns
-        self._keys = [index for key in options.upsert_fields for index in by_key[key]]
-        record = None
-        if (
-            checked.table
-            and checked.table.export_record
-            and not (options.overwrite or options.drop)
-        ):
-            uuid, rows = checked.table.export_record
-            if uuid == collection_uuid(collection):
-                headings = [column.heading for column in checked.columns]
-                record = ExportRecord(uuid, rows, headings, [by_key["_id"], self._keys])
-        self._merger = Merger(checked, record)
+        uuid, rows = checked.export_record or ("", [""])
+        if uuid and (options.overwrite or options.drop or uuid != collection_uuid(collection)):
+            uuid, rows = "", [""]
+        headings = [column.heading for column in checked.columns]
+        keys = [self._matcher.key_columns["_id"], self._matcher.key_indexes]
+        self.merger = Merger(checked, ExportRecord(uuid, rows, headings, keys))
         self._blank_ids: dict[bytes, int] = {}
         self._unchanged = 0
         """The number of rows before the first batch with a write, which need no second look."""
         if options.mode != "delete":
             batches = self._batches(0, is_empty=options.drop)
-            for batch in takewhile(lambda one: not (one.lines or one.rejected), batches):
+            for batch in takewhile(lambda one: not one.lines, batches):
                 self._unchanged += batch.unchanged
             deque(batches, maxlen=0)
-
-    def warnings(self) -> list[Problem]:
-        by_column = self._checked.type_warnings
-        inferred = [one for name in self._merger.inferred for one in by_column.get(name, ())]
-        return sorted([*inferred, *self._merger.warnings.values()])
 
     def __iter__(self) -> Iterator[Batch]:
         yield Batch(unchanged=self._unchanged)
         if self._unchanged < self._checked.count:
             yield from self._batches(self._unchanged)
 
-    def _groups(self, start: int, *, is_empty: bool) -> Iterator[tuple[list[TableRow], int]]:
-        """Yield the rows to compare, and the number of others that equal their documents."""
-        checked = self._checked
-        # The stored documents of a group are in memory, and may be far larger than its rows.
+    def _batches(self, start: int, *, is_empty: bool = False) -> Iterator[Batch]:
+        checked, options = self._checked, self._options
+        # The stored documents of a block are in memory, and may be far larger than its rows.
         stored_size = max(map(len, map(bson_codec.encode, checked.sample)), default=0) // 8
-        rows = islice(zip(checked.spool, checked.cells or (), strict=True), start, None)
-        for block in in_blocks(rows, lambda row: len(row[0][1]) + stored_size):
+        pairs = islice(zip(checked.spool, checked.cells or (), strict=True), start, None)
+        for block in in_blocks(pairs, lambda pair: len(pair[0][1]) + stored_size):
             documents = bson_codec.decode_all([raw for (_, raw), _ in block])
-            is_exact = checked.sample and not is_empty and self._options.mode != "delete"
+            is_exact = checked.sample and not is_empty and options.mode != "delete"
             same = self._matcher.stored_bson(documents) if is_exact else ()
-            others = [
+            rows = [
                 TableRow(
                     line,
                     [MISSING if cell is None else cell for cell in cells],
@@ -135,34 +123,25 @@ class TableMerge:
                 for ((line, raw), cells), document in zip(block, documents, strict=True)
                 if raw not in same
             ]
-            yield others, len(block) - len(others)
+            found = {} if is_empty else self._matcher.candidates(rows)
+            operation_of = partial(self._for_row, found, set())
+            yield from _batches(rows, operation_of, options, len(block) - len(rows))
 
-    def _batches(self, start: int, *, is_empty: bool = False) -> Iterator[Batch]:
-        for rows, unchanged in self._groups(start, is_empty=is_empty):
-            batch = Batch(unchanged=unchanged)
-            deleted: set[int] = set()
-            matches = [[]] * len(rows) if is_empty else self._matcher.candidates(rows)
-            for row, candidates in zip(rows, matches, strict=True):
-                stored = next((one for one in candidates if id(one) not in deleted), None)
-                if stored is not None and self._is_claimed(row, stored):
-                    stored = None
-                try:
-                    if self._options.mode == "delete":
-                        deleted.add(id(stored))
-                        batch.add(row.line, stored and self._for_stored(row, stored))
-                    elif (
-                        operation := self._for_stored(row, stored) if stored else self._for_new(row)
-                    ):
-                        batch.add(row.line, operation)
-                    else:
-                        batch.unchanged += 1
-                except ConflictError:
-                    raise
-                except TransferError as error:
-                    batch.rejected.append(Problem(row.line, str(error)))
-                    yield batch
-                    batch = Batch()
-            yield batch
+    def _for_row(self, found: dict[int, list[Document]], deleted: set[int], row: TableRow) -> Any:
+        stored = next((one for one in found.get(row.line, ()) if id(one) not in deleted), None)
+        if stored is None or self._is_claimed(row, stored):
+            return None if self._options.mode == "delete" else self._for_new(row)
+        # The key is included because it may be the shard key, and `_id` is unique per shard.
+        keys = {path: key_value(stored, path) for path in ("_id", *self._options.upsert_fields)}
+        if self._options.mode == "delete":
+            deleted.add(id(stored))
+            return DeleteOne(_filter(keys))
+        changed = self.merger.apply(row, stored, is_new=False)
+        if self._options.mode == "merge":
+            return UpdateOne(_filter(keys), _update(stored, changed)) if changed else None
+        if self.merger.prune(row, stored) or changed:
+            return ReplaceOne(_filter(keys), encode_document(stored))
+        return None
 
     def _is_claimed(self, row: TableRow, stored: Document) -> bool:
         """Only the first row with a blank `_id` is the document whose `_id` is null or empty."""
@@ -171,32 +150,20 @@ class TableMerge:
         return self._blank_ids.setdefault(order.key(stored["_id"]), row.line) != row.line
 
     def _for_new(self, row: TableRow) -> Any:
-        if self._merger.was_deleted(row):
+        if self.merger.was_deleted(row):
             return None
-        for index in self._keys:
+        for index in self._matcher.key_indexes:
             column, cell = self._checked.columns[index], row.cells[index]
             is_new_id = cell == "" and column.path[0] == "_id"
-            if column.type.is_nullable and cell in column.profile.placeholders and not is_new_id:
+            if cell in column.type.nulls and not is_new_id:
                 raise ConflictError(
                     f"the key {excerpt(column.name)} has no value, but {excerpt(cell)}; correct "
-                    f"it, or {type_flag(column.profile, 'auto')} to match it as text",
+                    f"it, or {column.profile.flag('auto')} to match it as text",
                     row.line,
                 )
         document: Document = {}
-        self._merger.apply(row, document, is_new=True)
+        self.merger.apply(row, document, is_new=True)
         return _operation(bson_codec.encode(document), self._options, is_row=True)
-
-    def _for_stored(self, row: TableRow, stored: Document) -> Any:
-        # The key is included because it may be the shard key, and `_id` is unique per shard.
-        keys = {path: key_value(stored, path) for path in ("_id", *self._options.upsert_fields)}
-        if self._options.mode == "delete":
-            return DeleteOne(_filter(keys))
-        changed = self._merger.apply(row, stored, is_new=False)
-        if self._options.mode == "merge":
-            return UpdateOne(_filter(keys), _update(stored, changed)) if changed else None
-        if self._merger.prune(stored) or changed:
-            return ReplaceOne(_filter(keys), encode_document(stored))
-        return None
 
 
 def _operation(raw: bytes, options: WriteOptions, *, is_row: bool = False) -> Any:

@@ -58,10 +58,8 @@ def _own_violations(node: dict[str, Any], path: tuple[str, ...]) -> Iterator[str
         if operator.startswith("$") and isinstance(rule, dict) and len(rule) == 1:
             ((field, condition),) = rule.items()
             if not field.startswith("$"):
-                path, rule = (
-                    (field,),
-                    condition if isinstance(condition, dict) else {operator: condition},
-                )
+                path = (field,)
+                rule = condition if isinstance(condition, dict) else {operator: condition}
         subject = ".".join(path) or "the document"
         values = [node[name] for name in ("consideredValue", "consideredValues") if name in node]
         violated = operator if rule is None else _text(rule)

@@ -8,15 +8,9 @@ from functools import partial
 from typing import Any
 
 from psdb.tools.transfer.cells.column_profile import ColumnProfile
-from psdb.tools.transfer.cells.declared_types import (
-    DeclaredType,
-    declared_type,
-    has_type,
-    split_heading,
-)
+from psdb.tools.transfer.cells.declared_types import ColumnType, declared_type, split_heading
 from psdb.tools.transfer.cells.forms import unescape_formula
-from psdb.tools.transfer.cells.inference import ColumnType
-from psdb.tools.transfer.errors import Problem, TransferError, UsageError, excerpt
+from psdb.tools.transfer.errors import TransferError, UsageError, excerpt
 from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.tables.field_paths import (
     FieldPath,
@@ -48,14 +42,16 @@ class Column:
     name: str
     path: FieldPath
     profile: ColumnProfile
-    declared: DeclaredType | None
+    declared: ColumnType | None
     is_sparse: bool
     is_literal: bool
     unescape: Callable[[Any], Any]
     like: Any = MISSING
     type: ColumnType = ColumnType("text", str)  # noqa: RUF009 -- a tuple is immutable
-    mismatches: int = 0
-    first_mismatch: Problem | None = None
+
+    @property
+    def has_declared_type(self) -> bool:
+        return self.declared is not None and self.declared.name != "auto"
 
     def find(self, document: Document) -> tuple[FieldPath, Any]:
         """Return the column's path in a stored document, and its value or `MISSING`."""
@@ -86,13 +82,7 @@ class Column:
 def make_columns(headings: Sequence[str], options: ReadOptions, *, is_text: bool) -> list[Column]:
     """Return a column for each heading that is not blank."""
     unescape = partial(unescape_formula, rule=options.unescape_formulas if is_text else False)
-    headings = list(map(unescape, headings))
-    typed = [
-        split_heading(text)
-        if text and (options.columns_have_types or (options.is_seed and has_type(text)))
-        else (heading, None)
-        for heading, text in zip(headings, map(str.strip, headings), strict=True)
-    ]
+    typed = [split_heading(unescape(heading), options) for heading in headings]
     names = [name if options.literal_names else " ".join(name.split()) for name, _ in typed]
     elements = set() if options.literal_names else element_columns(names)
     arrays = {name[:end] for name in elements for end, mark in enumerate(name) if mark in ".["}

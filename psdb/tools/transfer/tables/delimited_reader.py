@@ -13,6 +13,7 @@ from typing import BinaryIO, Final
 from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.sources import read_text
+from psdb.tools.transfer.spool import in_blocks
 from psdb.tools.transfer.tables.delimiters import detect_delimiter
 from psdb.tools.transfer.tables.header import SAMPLE_ROWS
 from psdb.tools.transfer.tables.table import Row, Table
@@ -21,27 +22,30 @@ from psdb_base.possessive import any_number_of
 from psdb_base.text_files import encoding_label
 
 _LINE_CHARACTERS_MAX: Final = 4 * DOCUMENT_BYTES_MAX
-_SAMPLE_CHARACTERS: Final = 1024 * 1024
 _EXCEL_DIRECTIVE: Final = re.compile(r'"?sep=([^"\r\n])"?\s*', re.IGNORECASE)
 _SPACE_AFTER_QUOTE: Final = re.compile('("' + any_number_of('[^"]++|""') + '") *')
+_OPEN_QUOTE: Final = "a quote that opens here never closes; close or remove it"
+_TEXT_AFTER_QUOTE: Final = (
+    "text follows a closing quote; enclose the whole cell in quotes and double the quotes inside "
+    "it, or check --delimiter"
+)
 
 
 def open_delimited(file: BinaryIO, encoding: str, default: str, options: ReadOptions) -> Table:
     """Detect the dialect of a text table. `default` is the delimiter that its name suggests."""
     csv.field_size_limit(_LINE_CHARACTERS_MAX)
     skip, delimiter = options.skip_lines or 0, options.delimiter
-    sample = _sample(_lines(file, encoding, skip))
+    start = islice(_lines(file, encoding, skip), SAMPLE_ROWS)
+    sample = [*islice(start, 2), *next(in_blocks(start, len), ())]  # even if the lines are long
     if sample and (directive := _EXCEL_DIRECTIVE.fullmatch(sample[0])):
         skip, delimiter = skip + 1, delimiter or directive[1]
     delimiter = delimiter or detect_delimiter(sample, default, len(options.fields))
     lines = partial(_lines, file, encoding, skip)
     description = ["TSV" if delimiter == "\t" else "CSV", encoding_label(encoding)]
-    if delimiter != "\t":
-        description.append(f"delimiter {delimiter!r}")
-    elif not _has_valid_quoting(lines()):
-        description.append("no quoting")
-        return Table(_unquoted_rows(lines(), skip), description, delimiter)
-    return Table(_quoted_rows(lines(), skip, delimiter), description, delimiter)
+    quote = '"' if delimiter != "\t" or _has_valid_quoting(lines()) else None
+    if delimiter != "\t" or not quote:
+        description.append(f"delimiter {delimiter!r}" if quote else "no quoting")
+    return Table(_rows(lines(), skip, delimiter, quote), description, delimiter)
 
 
 def _lines(file: BinaryIO, encoding: str, skip: int) -> Iterator[str]:
@@ -50,16 +54,6 @@ def _lines(file: BinaryIO, encoding: str, skip: int) -> Iterator[str]:
             if len(line) == _LINE_CHARACTERS_MAX:
                 raise TransferError("a line is far larger than a document (16 MB); check --type")
             yield line
-
-
-def _sample(lines: Iterator[str]) -> list[str]:
-    sample, size = [], 0
-    for line in islice(lines, SAMPLE_ROWS):
-        sample.append(line)
-        size += len(line)
-        if size > _SAMPLE_CHARACTERS and len(sample) > 2:
-            break
-    return sample
 
 
 def _has_valid_quoting(lines: Iterator[str]) -> bool:
@@ -71,13 +65,7 @@ def _has_valid_quoting(lines: Iterator[str]) -> bool:
     return True
 
 
-def _unquoted_rows(lines: Iterator[str], skipped: int) -> Iterator[Row]:
-    for number, line in enumerate(lines, skipped + 1):
-        if line.strip():
-            yield number, line.rstrip("\r\n").split("\t")
-
-
-def _quoted_rows(lines: Iterator[str], skipped: int, delimiter: str) -> Iterator[Row]:
+def _rows(lines: Iterator[str], skipped: int, delimiter: str, quote: str | None) -> Iterator[Row]:
     """Yield the rows. As in mongoimport, unquoted cells are trimmed, except in TSV."""
     record: list[str] = []  # the lines of the current row
 
@@ -88,7 +76,7 @@ def _quoted_rows(lines: Iterator[str], skipped: int, delimiter: str) -> Iterator
 
     trims = not delimiter.isspace()
     parse = partial(csv.reader, delimiter=delimiter, strict=True, skipinitialspace=trims)
-    reader, number = parse(recorded()), skipped + 1
+    reader, number = parse(recorded(), quotechar=quote), skipped + 1
     while True:
         try:
             cells = next(reader, None)
@@ -97,7 +85,8 @@ def _quoted_rows(lines: Iterator[str], skipped: int, delimiter: str) -> Iterator
             try:
                 cells = next(parse([_SPACE_AFTER_QUOTE.sub(r"\1", "".join(record))]))
             except csv.Error as error:
-                raise _quoting_error(error, number) from error
+                message = _TEXT_AFTER_QUOTE if "expected after" in str(error) else _OPEN_QUOTE
+                raise TransferError(message, number) from error
         if cells is None:
             return
         stripped = list(map(str.strip, cells))
@@ -112,13 +101,3 @@ def _quoted_rows(lines: Iterator[str], skipped: int, delimiter: str) -> Iterator
 
 def _is_quoted(cell: str, record: str) -> bool:
     return '"' + cell.replace('"', '""') + '"' in record
-
-
-def _quoting_error(error: csv.Error, line: int) -> TransferError:
-    if "expected after" in str(error):
-        return TransferError(
-            "text follows a closing quote; enclose the whole cell in quotes and double the "
-            "quotes inside it, or check --delimiter",
-            line,
-        )
-    return TransferError("a quote that opens here never closes; close or remove it", line)

@@ -28,9 +28,8 @@ class _Split(NamedTuple):
 
     def regularity(self) -> float:
         """Return the fraction of rows that have as many cells as the header."""
-        return (1 + sum(len(cells) == len(self.header) for cells in self.data)) / (
-            1 + len(self.data)
-        )
+        rows = [self.header, *self.data]
+        return sum(len(cells) == len(self.header) for cells in rows) / len(rows)
 
     def explains_commas(self) -> bool:
         """Return whether the commas in the data are all decimal separators or punctuation."""
@@ -92,6 +91,6 @@ def _split(lines: Sequence[str], delimiter: str, field_count: int) -> _Split | N
     unsplit = sum(len(cells) == 1 for cells in data)
     if len(header) < 2 or 2 * too_wide > len(data) or 2 * unsplit > len(data):
         return None
-    if skipped and not (data and is_text((0, header[:1]))):
+    if skipped and not (data and is_text(header[:1])):
         return None
     return _Split(delimiter, skipped, header, data)

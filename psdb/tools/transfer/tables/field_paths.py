@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb_base.documents.values import MISSING
 
 FieldPath: TypeAlias = tuple[str | int, ...]
 """Field names and array indexes."""
+_Mode: TypeAlias = Literal["pad", "replace", "strict"]
 
 _ARRAY_INDEX: Final = re.compile(r"0|[1-9][0-9]{0,8}")
 _SEPARATOR: Final = re.compile(r"(?<![0-9])\.|\.(?![0-9])")
@@ -80,33 +81,39 @@ def check_paths(columns: Iterable[tuple[str, FieldPath]], line: int | None) -> N
                     "a dot denotes an embedded field; rename one of them, or add --literalNames",
                     line,
                 )
-        set_path(template, path, None, line)
+        set_path(template, path, None, line, mode="strict")
 
 
 def set_path(
-    document: dict[str, Any], path: FieldPath, value: Any, line: int | None, *, pad: bool = False
-) -> None:
-    """Set a value, creating the containers that lead to it. `pad` fills gaps with null."""
-    container: Any = document
+    document: Any, path: FieldPath, value: Any, line: int | None, *, mode: _Mode
+) -> FieldPath:
+    """Set a value, and return the shortest path that was created or replaced.
+
+    "pad" fills the gaps of an array with null, and "replace" also overwrites what is in the way.
+    """
+    container = document
+    changed: FieldPath = ()
     for depth, key in enumerate(path, 1):
         new = value if depth == len(path) else [] if type(path[depth]) is int else {}
         if type(key) is int:
-            if key > len(container) and not pad:
+            if key > len(container) and mode == "strict":
                 raise TransferError(
                     f"{excerpt(dotted(path))} would leave a gap in its array; array indexes must "
                     "start from 0 and increase sequentially",
                     line,
                 )
             container += [None] * (key + 1 - len(container))
-        if value_at(container, (key,)) in (None, MISSING):
-            container[key] = new
-        elif depth == len(path) or type(container[key]) is not type(new):
-            raise TransferError(
-                f"{excerpt(dotted(path[:depth]))} has values in several columns; clear one of "
-                "them, or add --literalNames",
-                line,
-            )
+        old = value_at(container, (key,))
+        if depth == len(path) or type(old) is not type(new):
+            if mode != "replace" and old not in (None, MISSING):
+                raise TransferError(
+                    f"{excerpt(dotted(path[:depth]))} has values in several columns; clear one of "
+                    "them, or add --literalNames",
+                    line,
+                )
+            container[key], changed = new, changed or path[:depth]
         container = container[key]
+    return changed
 
 
 def dotted(path: FieldPath) -> str:

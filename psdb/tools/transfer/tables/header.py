@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 from psdb.tools.transfer.cells.forms import cell_text
 from psdb.tools.transfer.cells.kinds import ANY_NUMBER, Kind, classify
@@ -44,7 +44,7 @@ def find_header(rows: Sequence[Row]) -> int:
             break
         if index == start and (len(filled[index]) == 1 or _is_comment(*rows[index : index + 2])):
             start += 1
-    return start if start < len(rows) and not _is_numeric(rows[start]) else 0
+    return start if any(is_text([rows[start][1][at]]) for at in filled[start]) else 0
 
 
 def check_header(rows: Sequence[Row], options: ReadOptions) -> list[Problem]:
@@ -61,7 +61,7 @@ def check_header(rows: Sequence[Row], options: ReadOptions) -> list[Problem]:
     if options.header_line or first == "_id":
         return []
     # Files that were concatenated repeat their header.
-    values, all_fit = [], all(row != cells for _, row in rows[1:]) or not is_text(rows[0])
+    values, all_fit = [], all(row != cells for _, row in rows[1:]) or not is_text(cells)
     for index, name in enumerate(names):
         column = (cell_text(row[index]).strip() for _, row in rows[1:] if index < len(row))
         below = [cell for cell in column if cell and classify(cell) is not Kind.MISSING]
@@ -87,30 +87,26 @@ def _is_data(name: str, below: list[str]) -> bool:
 def _form(text: str) -> str:
     """Return the type of a cell, as far as it distinguishes a value from a name."""
     kind = classify(text)
-    if kind in ANY_NUMBER or kind in (Kind.CODE, Kind.NOT_FINITE):
+    if kind in ANY_NUMBER or kind in (Kind.CODE, Kind.INFINITE):
         return "number"
     return "value" if kind in _VALUE_KINDS or _VALUE.fullmatch(text) else "text"
 
 
-def is_text(row: Row) -> bool:
+def is_text(cells: Sequence[Any]) -> bool:
     """Return whether a row contains no numbers, as is usual for a header."""
-    return all(type(cell) is str and not _NUMERIC.fullmatch(cell) for cell in row[1])
-
-
-def _is_numeric(row: Row) -> bool:
-    return not any(is_text((0, [cell])) for cell in row[1] if not is_blank(cell))
+    return all(type(cell) is str and not _NUMERIC.fullmatch(cell) for cell in cells)
 
 
 def _is_comment(row: Row, following: Row) -> bool:
     """Distinguish `# Exported on Monday, May 4` from a header such as `#,name` or `# id,name`."""
     first = row[1][0]
     is_marked = type(first) is str and first.startswith(("#", "```"))
-    return is_marked and len(row[1]) < len(following[1]) and is_text(following)
+    return is_marked and len(row[1]) < len(following[1]) and is_text(following[1])
 
 
 def _is_set_apart(rows: Sequence[Row]) -> bool:
     """Return whether the last row is a header and the rows above it are export details."""
-    if not is_text(rows[-1]):
+    if not is_text(rows[-1][1]):
         return False
     if rows[-1][0] > rows[-2][0] + 1:  # a blank line separates them
         return True

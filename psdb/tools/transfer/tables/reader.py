@@ -7,15 +7,15 @@ columns are profiled, and the spool is converted afterwards.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, islice, zip_longest
+from itertools import chain, compress, islice, zip_longest
 from typing import Any, Final
 
 from psdb.tools.transfer.cells.column_profile import ColumnProfile
 from psdb.tools.transfer.cells.forms import PARSE_ERRORS, cell_text
-from psdb.tools.transfer.cells.inference import TypeInference, type_flag
+from psdb.tools.transfer.cells.inference import TypeInference
 from psdb.tools.transfer.cells.kinds import is_error
 from psdb.tools.transfer.cells.stored_types import typical_value
-from psdb.tools.transfer.errors import Problem, TransferError, excerpt, listing
+from psdb.tools.transfer.errors import Problem, TransferError, excerpt
 from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.spool import Spool, in_blocks
 from psdb.tools.transfer.tables.columns import Column, check_columns, make_columns
@@ -46,6 +46,8 @@ class TableReader:
         self._header_line: int | None = None
         self._title_rows = 0
         self._totals: set[int] = set()
+        self._mismatches: dict[str, tuple[Problem, int]] = {}
+        """The first cell of each column that is not of its type, and the number of such cells."""
         headings, rows = (options.fields, table.rows) if options.fields else self._read_header()
         self.columns = make_columns(headings, options, is_text=table.delimiter is not None)
         for block in in_blocks(rows, row_size):
@@ -56,12 +58,8 @@ class TableReader:
             Problem(self._header_line, text) for one in self.columns if (text := one.name_warning())
         ]
         self._decide_types()
-        if options.totals != "keep" and any("total" in one.profile.traits for one in self.columns):
-            self._check_totals()
         if options.totals != "keep" and self.columns:
-            if label := self.columns[0].profile.traits.get("not data"):
-                message = f"the row {excerpt(label.cell)} is imported; delete it if it is not data"
-                self.warnings.append(Problem(label.line, message))
+            self._check_totals()
 
     def description(self) -> list[str]:
         phrases = list(self._table.description)
@@ -78,13 +76,6 @@ class TableReader:
         if all(one.type.name == "text" for one in self.columns) and not self._options.header_line:
             return " (if there is none, give --fields)"
         return ""
-
-    def remarks(self) -> list[str]:
-        """Return the phrases of the summary that name the nested columns, and stored types."""
-        nested = list({one.profile.name: 0 for one in self.columns if one.path[1:]})
-        stored = list({one.profile.name: 0 for one in self.columns if one.like is not MISSING})
-        phrases = [f"nested: {listing(nested)} (--literalNames keeps the names)"] * bool(nested)
-        return phrases + [f"types of the collection: {listing(stored)}"] * bool(stored)
 
     # Reading
 
@@ -133,15 +124,17 @@ class TableReader:
         groups: dict[ColumnProfile, list[Column]] = {}
         for column in self.columns:
             groups.setdefault(column.profile, []).append(column)
-        self.inference = TypeInference(groups, self._table.delimiter, self._options)
+        self._inference = TypeInference(groups, self._table.delimiter, self._options)
         for profile, group in groups.items():
             like = typical_value(one.find(stored)[1] for stored in self._sample for one in group)
             for one in group:
                 one.like = MISSING if one.declared else like
-                one.type = self.inference.decide(profile, one.declared, one.like)
+                one.type = self._inference.decide(profile, one.declared, one.like)
 
     def _check_totals(self) -> None:
-        for line, label in find_totals(self._spool, self.columns):
+        has_label = any("total" in one.profile.traits for one in self.columns)
+        decimal = "," if self._table.delimiter == ";" else "."
+        for line, label in find_totals(self._spool if has_label else (), self.columns, decimal):
             if self._options.totals == "stop":
                 raise TransferError(
                     f"the row {excerpt(label)} holds the sums of other rows; delete it, or add "
@@ -156,6 +149,9 @@ class TableReader:
             for block in self._row_blocks():
                 self._profile(block)
             self._decide_types()
+        if other := self.columns[0].profile.traits.get("not data"):
+            message = f"the row {excerpt(other.cell)} is imported; delete it if it is not data"
+            self.warnings.append(Problem(other.line, message))
 
     def _row_blocks(self) -> Iterator[list[Row]]:
         blocks = self._spool.blocks()
@@ -163,7 +159,7 @@ class TableReader:
 
     # Converting
 
-    def blocks(self) -> Iterator[tuple[list[tuple[int, bytes]], Iterable[Sequence[Any]]]]:
+    def blocks(self) -> Iterator[tuple[Iterable[tuple[int, bytes]], Iterable[Sequence[Any]]]]:
         """Yield lines with their BSON, and their cells; None is one that is absent or ignored."""
         names = [column.name for column in self.columns]
         is_flat = all(len(one.path) == 1 and not one.is_sparse for one in self.columns)
@@ -178,20 +174,16 @@ class TableReader:
                 documents = [dict(zip(names, row)) for row in zip(*values)]  # noqa: B905 -- faster
             else:
                 documents = list(map(self._document, lines, zip(*values, strict=True)))
+            kept = [one is not None for one in documents]
             try:
-                raws = bson_codec.encode_plain([one for one in documents if one is not None])
+                raws = bson_codec.encode_plain(list(compress(documents, kept)))
             except MongoError as error:
                 raise TransferError(f"{error.message}; correct the header", lines[0]) from error
-            kept = [at for at, one in enumerate(documents) if one is not None]
-            yield (
-                [(lines[at], raw) for at, raw in zip(kept, raws, strict=True)],
-                map(list(zip(*cells, strict=True)).__getitem__, kept),
-            )
-        for column in self.columns:
-            if column.first_mismatch is not None:
-                line, message = column.first_mismatch
-                action = f"{self._options.parse_grace} applied to {column.mismatches} value(s)"
-                self.warnings.append(Problem(line, f"{message}; {action}"))
+            numbered = zip(compress(lines, kept), raws, strict=True)
+            yield numbered, compress(zip(*cells, strict=True), kept)
+        for (line, message), count in self._mismatches.values():
+            action = f"{self._options.parse_grace} applied to {count} value(s)"
+            self.warnings.append(Problem(line, f"{message}; {action}"))
 
     def _document(self, line: int, values: Sequence[Any]) -> Document | None:
         document: Document = {}
@@ -201,14 +193,16 @@ class TableReader:
             if value is not MISSING and len(column.path) == 1 and not column.is_sparse:
                 document[column.name] = value
             elif value is not MISSING:
-                set_path(document, column.path, value, line, pad=column.is_sparse)
+                set_path(
+                    document, column.path, value, line, mode="pad" if column.is_sparse else "strict"
+                )
         return document
 
     def _values(self, column: Column, lines: Sequence[int], cells: list[Any]) -> list[Any]:
         """Convert a block of a column, and replace the cells that are to be ignored with None."""
         options, convert = self._options, column.type.convert
         special: dict[Any, Any] = {None: MISSING}
-        for cell in column.profile.placeholders if column.type.is_nullable else ():
+        for cell in column.type.nulls:
             special[cell] = cell if column.path[0] == "_id" else None
         # A row that was added to an export has no `_id` yet.
         if options.ignore_blanks or column.is_sparse or column.path[0] == "_id":
@@ -253,13 +247,13 @@ class TableReader:
             remedy = "add --ignoreBlanks" if cell == "" else "correct it, or choose a --parseGrace"
         else:
             message += f"of the type that the field has in the collection, {column.type.name}"
-            remedy = f"correct it, or {type_flag(column.profile, 'string')} or another type"
+            remedy = f"correct it, or {column.profile.flag('string')} or another type"
         if options.parse_grace == "stop":
             if column.declared or not options.keep_cells:
                 raise TransferError(f"{message}; {remedy}", line)
-            return self.inference.per_cell(cell)  # a merge decides, by the row's own document
-        column.mismatches += cells.count(cell)
-        column.first_mismatch = column.first_mismatch or Problem(line, message)
+            return self._inference.per_cell(cell)  # a merge decides, by the row's own document
+        first, count = self._mismatches.get(column.name, (Problem(line, message), 0))
+        self._mismatches[column.name] = first, count + cells.count(cell)
         if options.parse_grace == "autoCast":
-            return self.inference.per_cell(cell)
+            return self._inference.per_cell(cell)
         return _SKIP_ROW if options.parse_grace == "skipRow" else MISSING

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple, TypeAlias
 
 from msgspec import msgpack
 
@@ -14,8 +13,7 @@ Row: TypeAlias = tuple[int, list[Any]]
 """The line on which a row starts, and its cells. A blank cell is the empty string."""
 
 
-@dataclass(frozen=True)
-class Table:
+class Table(NamedTuple):
     """A table that is being read.
 
     Attributes:
@@ -28,7 +26,7 @@ class Table:
     rows: Iterator[Row]
     description: list[str]
     delimiter: str | None = None
-    warnings: list[Problem] = field(default_factory=list)
+    warnings: Sequence[Problem] = ()
     export_record: tuple[str, list[str]] | None = None
 
 

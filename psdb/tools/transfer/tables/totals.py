@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-import math
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
+from decimal import Decimal
+from typing import Any, Final
 
 from psdb.tools.transfer.cells.column_profile import TOTAL, Example
-from psdb.tools.transfer.cells.kinds import NUMBERS, classify, parse_number
+from psdb.tools.transfer.cells.kinds import NUMBERS, classify, normalize_number
 from psdb.tools.transfer.tables.columns import Column
 from psdb.tools.transfer.tables.table import Row, is_blank
 
+_UNIT: Final = re.compile(r"^[A-Z]{3}\s|\s[A-Za-z]{1,3}$|[$€£¥%()\s]")
 
-def find_totals(rows: Iterable[Row], columns: Sequence[Column]) -> Iterator[Example]:
+
+def find_totals(rows: Iterable[Row], columns: Sequence[Column], decimal: str) -> Iterator[Example]:
     """Yield the label of each row that sums up all others, or those since the previous total."""
     whole: Counter[int] = Counter()
     section: Counter[int] = Counter()
@@ -21,14 +24,12 @@ def find_totals(rows: Iterable[Row], columns: Sequence[Column]) -> Iterator[Exam
     opening: tuple[Example, dict[int, Any]] | None = None
     for count, (line, cells) in enumerate(rows):
         row = [(one, cells[one.position]) for one in columns if one.position < len(cells)]
-        numbers = {
-            one.position: n for one, cell in row if (n := _number(cell, one.type.decimal or "."))
-        }
+        numbers = {c.position: n for c, v in row if (n := _amount(v, c.type.decimal or decimal))}
         label = next((cell for _, cell in row if type(cell) is str and TOTAL.match(cell)), None)
         # A row with an `_id` of its own is a document.
         ids = [cell for one, cell in row if one.path[0] == "_id" and not is_blank(cell)]
         if label and numbers and ids in ([], [label]):
-            if any(_holds_sums(numbers, sums, previous) for sums in (section, whole)):
+            if any(_holds_sums(numbers, sums, previous, count) for sums in (section, whole)):
                 section = Counter()
                 yield Example(line, label)
                 continue
@@ -38,23 +39,30 @@ def find_totals(rows: Iterable[Row], columns: Sequence[Column]) -> Iterator[Exam
         whole.update(numbers)
         section.update(numbers)
         previous = numbers
-    if opening and _holds_sums(opening[1], whole, previous):
+    if opening and _holds_sums(opening[1], whole, previous, count):
         yield opening[0]
 
 
-def _number(cell: Any, decimal: str) -> Any:
-    if cell is None or classify(cell) not in NUMBERS[decimal]:
+def _amount(cell: Any, decimal: str) -> Decimal | None:
+    """Return the number in a cell, which may have a unit, or parentheses for its sign."""
+    if type(cell) is not str:
+        return Decimal(f"{cell:.15g}") if type(cell) in (int, float) else None
+    text = _UNIT.sub("", cell)
+    marks = [mark for mark in (decimal, ".", ",") if classify(text) in NUMBERS[mark]]
+    if not marks or (text := normalize_number(text, marks[0])).count(".") > 1:
         return None
-    number = parse_number(cell, decimal) if type(cell) is str else cell
-    return None if type(number) is str else number
+    return -Decimal(text) if "(" in cell else Decimal(text)
 
 
-def _holds_sums(numbers: dict[int, Any], sums: Counter[int], previous: dict[int, Any]) -> bool:
+def _holds_sums(
+    totals: dict[int, Any], sums: Counter[int], last: dict[int, Any], rows: int
+) -> bool:
     """One sum suffices beside averages, unless it may be a row number (1, 2, 3) or a repetition."""
-    steps = [
-        number - previous.get(position, 0)
-        for position, number in numbers.items()
-        # The addends may have been rounded for display.
-        if math.isclose(number, sums[position], rel_tol=0 if type(sums[position]) is int else 1e-3)
-    ]
-    return len(steps) == len(numbers) or any(step not in (0, 1) for step in steps)
+    steps = []
+    for at, total in totals.items():
+        # Each number may have been rounded for display. Without the bound of 5 %, 4 would pass for
+        # the sum of 2 and 3.
+        rounding = Decimal(rows + 1).scaleb(total.as_tuple().exponent) / 2
+        if abs(total - sums[at]) <= min(rounding, abs(total) / 20):
+            steps.append(total - last.get(at, 0))
+    return len(steps) == len(totals) or any(step not in (0, 1) for step in steps)

@@ -7,6 +7,7 @@ is a sheet because spreadsheets drop the parts of a file that they do not know.
 
 from __future__ import annotations
 
+import re
 from base64 import b64encode
 from collections.abc import Sequence
 from hashlib import blake2b
@@ -15,6 +16,7 @@ from typing import Any, Final
 from psdb.tools.transfer.cells.forms import cell_text
 
 _CHARACTERS: Final = 8
+_CELL: Final = re.compile("." * _CHARACTERS)
 
 
 def digest(cell: Any, uuid: str) -> str:
@@ -34,25 +36,24 @@ class ExportRecord:
     def __init__(
         self, uuid: str, rows: list[str], headings: Sequence[str], keys: Sequence[list[int]]
     ) -> None:
-        self.uuid = uuid
-        header = {rows[0][at : at + _CHARACTERS]: at for at in range(0, len(rows[0]), _CHARACTERS)}
-        starts = (header.get(digest(heading, uuid)) for heading in headings)
-        self._places = {
-            i: slice(at, at + _CHARACTERS) for i, at in enumerate(starts) if at is not None
-        }
-        self.has_all_columns = len(self._places) >= len(header)
-        self._key = next((key for key in keys if key and self._places.keys() >= set(key)), [])
+        self.uuid, self._header = uuid, _CELL.findall(rows[0])
+        self.headings = [digest(heading, uuid) for heading in headings]
+        self.has_all_columns = set(self._header) <= set(self.headings)
+        exported = {index for index, one in enumerate(self.headings) if one in self._header}
+        self._key = next((key for key in keys if key and exported.issuperset(key)), [])
+        starts = [self._header.index(self.headings[index]) * _CHARACTERS for index in self._key]
         self._rows: dict[str, list[str]] = {}
         for row in rows[1:]:
-            self._rows.setdefault("".join(row[self._places[i]] for i in self._key), []).append(row)
+            key = "".join(row[start : start + _CHARACTERS] for start in starts)
+            self._rows.setdefault(key, []).append(row)
 
-    def find(self, cells: Sequence[Any]) -> dict[int, str]:
-        """Return the exported digests by the index of the cell; none for a row that was added."""
+    def find(self, cells: Sequence[Any]) -> dict[str, str]:
+        """Return the exported digests by that of their heading; none for a row that was added."""
         if all(cells[index] == "" for index in self._key):
             return {}
-        key = "".join(digest(cells[index], self.uuid) for index in self._key)
-        found = [{i: row[at] for i, at in self._places.items()} for row in self._rows.get(key, ())]
+        rows = self._rows.get("".join(digest(cells[at], self.uuid) for at in self._key), ())
+        found = [dict(zip(self._header, _CELL.findall(row), strict=False)) for row in rows]
         if len(found) > 1:
-            own = {(index, digest(cell, self.uuid)) for index, cell in enumerate(cells)}
+            own = {(self.headings[at], digest(cell, self.uuid)) for at, cell in enumerate(cells)}
             return max(found, key=lambda digests: len(own & digests.items()))
         return found[0] if found else {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,7 +13,7 @@ from psdb.tools.transfer.errors import Problem, TransferError
 from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.sources import ZIP_SIGNATURE, first_bytes
 from psdb.tools.transfer.spool import Spool
-from psdb.tools.transfer.tables.table import Row, Table
+from psdb.tools.transfer.tables.table import Table
 from psdb_base import optional
 
 MEMORY_BYTES: Final = 2 * 2**30
@@ -29,7 +30,8 @@ def open_workbook(file: BinaryIO, options: ReadOptions) -> Iterator[Table]:
     if notice := optional.absence("python_calamine"):
         raise TransferError(notice)
     command = [sys.executable, "-P", "-m", f"{__package__}.worker", str(MEMORY_BYTES)]
-    command += [] if options.sheet is None else [options.sheet]
+    names = ("sheet", "skip_lines", "parse_grace", "keep_cells")
+    command.append(json.dumps({name: getattr(options, name) for name in names}))
     with Spool[Any]() as spool:
         done = subprocess.run(  # noqa: S603
             command, stdin=file, stdout=spool.file, stderr=subprocess.PIPE, check=False
@@ -42,38 +44,7 @@ def open_workbook(file: BinaryIO, options: ReadOptions) -> Iterator[Table]:
                 f"({cause}); delete stray cells, or save the sheet as CSV"
             )
         rows = iter(spool)
-        head = next(rows)
-        if "error" in head:
-            raise TransferError(head["error"])
-        skip, errors = options.skip_lines or 0, head["errors"]
-        message = f"{len(errors)} cell(s) hold an error such as #DIV/0!, and have no value"
-        formulas = [place for place in head["uncalculated"] if place[0] > skip]
-        # In .xls, a missing result is an empty string, so only a merge, which would clear a value,
-        # has reason to stop.
-        if head["kind"] == "XLS" and not options.keep_cells:
-            formulas = []
-        yield Table(
-            _without_formulas(
-                (row for row in rows if row[0] > skip), formulas, options.parse_grace
-            ),
-            [f"{head['kind']} workbook", f"sheet {head['sheet']!r}"],
-            warnings=[Problem(row, message) for row, _ in errors[:1]],
-            export_record=head["record"],
-        )
-
-
-def _without_formulas(rows: Iterator[Row], places: list[list[int]], grace: str) -> Iterator[Row]:
-    """Apply `--parseGrace` to the formulas without a result, which are read as 0 or blank."""
-    if places and grace == "stop":
-        raise TransferError(
-            f"{len(places)} formula(s) have not been calculated; recalculate and save the workbook "
-            "in a spreadsheet, or add --parseGrace skipField to omit them",
-            places[0][0],
-        )
-    unknown = set() if grace == "autoCast" else set(map(tuple, places))
-    lines = {line for line, _ in unknown}
-    for line, cells in rows:
-        if line not in lines:
-            yield line, cells
-        elif grace == "skipField":
-            yield line, [None if (line, at) in unknown else cell for at, cell in enumerate(cells)]
+        if type(head := next(rows)) is str:
+            raise TransferError(head)
+        description, warnings, record = head
+        yield Table(rows, description, None, [Problem(*one) for one in warnings], record)

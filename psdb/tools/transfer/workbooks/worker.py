@@ -7,6 +7,7 @@ a repeated row. It is therefore read by a process of its own, under a memory lim
 
 from __future__ import annotations
 
+import json
 import sys
 import zipfile
 from collections.abc import Iterator
@@ -15,15 +16,10 @@ from datetime import UTC, date, datetime, time, timedelta
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from psdb.tools.transfer.errors import TransferError
+from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.spool import Spool, in_blocks
 from psdb.tools.transfer.tables.table import Row, is_blank, row_size
-from psdb.tools.transfer.workbooks.inspection import (
-    RECORD_SHEET,
-    SheetNotes,
-    inspect_ods,
-    inspect_xls,
-    inspect_xlsx,
-)
+from psdb.tools.transfer.workbooks import inspection
 from psdb_base import libraries
 
 if TYPE_CHECKING:
@@ -31,10 +27,9 @@ if TYPE_CHECKING:
 
 _FORMATS: Final = {"xl/workbook.xml": "XLSX", "content.xml": "ODS"}
 """The zip-based formats, by the archive member that identifies them."""
-_INSPECTORS: Final = {"ODS": inspect_ods, "XLS": inspect_xls, "XLSX": inspect_xlsx}
 
 
-def main(memory_bytes: str, sheet: str | None = None) -> None:
+def main(memory_bytes: str, options: str) -> None:
     """Write a description of the sheet and then its rows, or else an error."""
     with suppress(ImportError, OSError, ValueError):  # Windows and macOS have no such limit
         resource = libraries.resource
@@ -42,22 +37,22 @@ def main(memory_bytes: str, sheet: str | None = None) -> None:
         resource.setrlimit(resource.RLIMIT_AS, (int(memory_bytes),) * 2)
     spool = Spool[Any](sys.stdout.buffer)
     try:
-        head, rows = _load(sys.stdin.buffer, sheet)
+        head, rows = _load(sys.stdin.buffer, ReadOptions(**json.loads(options)))
     except TransferError as error:
-        head, rows = {"error": str(error)}, iter(())
+        head, rows = str(error), iter(())
     spool.append([head])
     for block in in_blocks(rows, row_size):
         spool.append(block)
 
 
-def _load(file: BinaryIO, name: str | None) -> tuple[dict[str, Any], Iterator[Row]]:
+def _load(file: BinaryIO, options: ReadOptions) -> tuple[Any, Iterator[Row]]:
     try:
         file.seek(0)
         kind = "XLS" if file.read(2) != b"PK" else _format_of(zipfile.ZipFile(file))
         file.seek(0)
         workbook = libraries.python_calamine.CalamineWorkbook.from_filelike(file)
-        record, sheet = _export_record(workbook), _choose_sheet(workbook, name)
-        notes = _INSPECTORS[kind](file, sheet.name)
+        record, sheet = _export_record(workbook), _choose_sheet(workbook, options.sheet)
+        notes = list(inspection.INSPECTORS[kind](file, sheet.name))
     except libraries.python_calamine.PasswordError as error:
         raise TransferError("the workbook is encrypted; save it without a password") from error
     except (MemoryError, TransferError):
@@ -66,10 +61,24 @@ def _load(file: BinaryIO, name: str | None) -> tuple[dict[str, Any], Iterator[Ro
         raise TransferError(
             f"the workbook cannot be read ({error}); save it again as .xlsx or CSV"
         ) from error
-    errors = [place for place, text in notes.shown.items() if text[:1] == "#"]
-    head: dict[str, Any] = {"kind": kind, "sheet": sheet.name, "record": record, "errors": errors}
-    head["uncalculated"] = [(row, at - _first_column(sheet)) for row, at in notes.uncalculated]
-    return head, _rows(sheet, notes)
+    errors = [row for row, _, note in notes if type(note) is str and note[:1] == "#"]
+    message = f"{len(errors)} cell(s) hold an error such as #DIV/0!, and have no value"
+    # A formula without a result is read as 0 or blank. In .xls, it is an empty string, so only a
+    # merge, which would clear a value, has reason to stop.
+    if options.parse_grace == "autoCast" or (kind == "XLS" and not options.keep_cells):
+        notes = [one for one in notes if one[2] is not None]
+    formulas = [row for row, _, note in notes if note is None and row > (options.skip_lines or 0)]
+    if formulas and options.parse_grace == "stop":
+        raise TransferError(
+            f"{len(formulas)} formula(s) have not been calculated; recalculate and save the "
+            "workbook in a spreadsheet, or add --parseGrace skipField to omit them",
+            formulas[0],
+        )
+    skipped = set(formulas if options.parse_grace == "skipRow" else ())
+    rows = (row for row in _rows(sheet, notes) if row[0] > (options.skip_lines or 0))
+    description = [f"{kind} workbook", f"sheet {sheet.name!r}"]
+    head = description, [(row, message) for row in errors[:1]], record
+    return head, (row for row in rows if row[0] not in skipped)
 
 
 def _format_of(archive: zipfile.ZipFile) -> str:
@@ -82,9 +91,9 @@ def _format_of(archive: zipfile.ZipFile) -> str:
 
 
 def _export_record(workbook: CalamineWorkbook) -> tuple[str, list[str]] | None:
-    if RECORD_SHEET not in workbook.sheet_names:
+    if inspection.RECORD_SHEET not in workbook.sheet_names:
         return None
-    (uuid, *header), *rows = workbook.get_sheet_by_name(RECORD_SHEET).to_python()
+    (uuid, *header), *rows = workbook.get_sheet_by_name(inspection.RECORD_SHEET).to_python()
     return str(uuid), ["".join(map(str, cells)) for cells in (header, *rows)]
 
 
@@ -97,7 +106,7 @@ def _choose_sheet(workbook: CalamineWorkbook, name: str | None) -> CalamineSheet
     tables, others = [], []
     for entry in workbook.sheets_metadata:
         if (
-            entry.name != RECORD_SHEET
+            entry.name != inspection.RECORD_SHEET
             and entry.visible == libraries.python_calamine.SheetVisibleEnum.Visible
             and entry.typ == libraries.python_calamine.SheetTypeEnum.WorkSheet
         ):
@@ -115,19 +124,16 @@ def _choose_sheet(workbook: CalamineWorkbook, name: str | None) -> CalamineSheet
     return sheet if sheet.name == candidates[0] else workbook.get_sheet_by_name(candidates[0])
 
 
-def _first_column(sheet: CalamineSheet) -> int:
-    """Rows are padded from the top, but begin at the first column that has a value."""
-    return (sheet.start or (0, 0))[1] + 1
-
-
-def _rows(sheet: CalamineSheet, notes: SheetNotes) -> Iterator[Row]:
-    noted = {row for row, _ in (*notes.shown, *notes.early_dates)}
+def _rows(sheet: CalamineSheet, notes: list[tuple[int, int, Any]]) -> Iterator[Row]:
+    noted = {(row, column): note for row, column, note in notes}
+    lines = {row for row, _ in noted}
+    # Rows are padded from the top, but begin at the first column that has a value.
+    first = (sheet.start or (0, 0))[1] + 1
     for number, cells in enumerate(sheet.iter_rows(), 1):
         row: list[Any] = list(cells)
-        for index, cell in enumerate(cells) if number in noted else ():
-            place = number, _first_column(sheet) + index
-            dates: dict[Any, Any] = notes.early_dates if type(cell) is time else {}
-            row[index] = notes.shown.get(place) or dates.get(place, cell)
+        for index, cell in enumerate(cells) if number in lines else ():
+            note = noted.get((number, first + index), cell)
+            row[index] = note if type(note) is not datetime or type(cell) is time else cell
         if not all(map(is_blank, row)):
             yield number, list(map(_cell_value, row))
 

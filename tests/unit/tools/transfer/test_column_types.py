@@ -197,3 +197,15 @@ def test_a_period_that_loses_its_zero_gets_a_warning(cells: str) -> None:
     (warning,) = check(f"period\n{cells}\n").warnings
     assert "in column 'period' loses its last zero" in warning
     assert not check("price\n2025.10\n19.99\n").warnings
+
+
+def test_nan_is_null_among_dates_and_a_double_among_numbers() -> None:
+    first, second = read("day,n\n2024-01-31,1.5\nNaN,NaN\n")
+    assert (type(first["day"]), second["day"]) == (DatetimeMS, None)
+    assert math.isnan(second["n"])
+
+
+@pytest.mark.parametrize("name", ["firmware", "deviceFirmware", "FW", "bios", "build", "os_patch"])
+def test_a_version_that_looks_like_a_date_stays_text(name: str) -> None:
+    assert read(f"n,{name}\n1,1.2.2024\n") == [{"n": 1, name: "1.2.2024"}]
+    assert type(read(f"n,{name} date\n1,1.2.2024\n")[0][f"{name} date"]) is DatetimeMS

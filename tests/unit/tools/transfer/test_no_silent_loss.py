@@ -133,7 +133,10 @@ def test_a_wide_integer_is_a_decimal(legacy: bool) -> None:
     "lamp,2,1.5\nbed,5,2.25\nTotal,7,3.75", "lamp,1,4\nbed,2,6\nGrand total:,3,",
     "lamp,2,4\nbed,5,6\nSum,7,5", "Total,7,10\nlamp,2,4\nbed,5,6",
     "lamp,2,4\nNorth Total,2,4\nbed,5,6\nSouth Total,5,6\nTotal,7,10",
-    "lamp,2,1.33\nbed,5,21.33\nTotal,,22.67",
+    "lamp,2,1.33\nbed,5,21.33\nTotal,,22.67", "lamp,a,33\nbed,b,66\nTotal,,100",
+    'lamp,a,"$1,200.50"\nbed,b,($200.00)\nTotal,,"$1,000.50"', "lamp,a,1.3\nbed,b,2.3\nTotal,,3.7",
+    'lamp,a,"1.200,50 €"\nbed,b,"7,25 €"\nTotal,,"1.207,75 €"',
+    "lamp,a,40 %\nbed,b,59 %\nSum,,100 %",
 ])  # fmt: skip
 def test_a_row_of_sums_stops_the_import(rows: str) -> None:
     table = f"item,n,price\n{rows}\n"
@@ -145,5 +148,7 @@ def test_a_row_of_sums_stops_the_import(rows: str) -> None:
 
 def test_a_total_is_data_unless_it_holds_the_sums() -> None:
     assert len(read("id,company,sales\n1,Shell,100\n2,BP,80\n3,Total,70\n")) == 3
+    for amounts in (("2", "3", "4"), ("$40", "$28", "$70")):
+        assert len(read("company,sales\nShell,{}\nBP,{}\nTotal,{}\n".format(*amounts))) == 3
     documents = read("day,n\n2024-01-31,2\n2024-02-01,5\nTotal,7\n", totals="skip")
     assert [type(one["day"]) for one in documents] == [DatetimeMS] * 2

@@ -43,7 +43,7 @@ def measure(path: Path, rows: int) -> tuple[int, int]:
 @pytest.mark.parametrize("suffix", FORMATS)
 def test_ten_times_the_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, suffix: str) -> None:
     monkeypatch.setattr(json_reader, "_CHUNK_CHARACTERS", 8 * 1024)
-    monkeypatch.setattr(spool, "_BLOCK_ITEMS", 20)
+    monkeypatch.setattr(spool, "_BLOCK_ITEMS", 25)  # CPython 3.11 hoards freed tuples of 20
     small_calls, small_peak = measure(tmp_path / f"small.{suffix}", 200)
     large_calls, large_peak = measure(tmp_path / f"large.{suffix}", 2000)
     assert large_calls < 11 * small_calls
