@@ -25,6 +25,7 @@ _THRESHOLDS: Final = (5000, 1, 1)
 
 The first exceeds the containers of a typical batch of documents, which are thus freed unvisited.
 """
+_TOOL_THRESHOLD: Final = 50_000
 RELEASE_OBJECTS: Final = 8192
 """The number of references that are dropped in one slice."""
 _LEAVES: Final = frozenset({bool, bytes, float, int, str, type(None)})
@@ -57,6 +58,11 @@ def keep_pauses_short() -> None:
     gc_freeze()
     gc.set_threshold(*_THRESHOLDS)
     gc.callbacks.append(_on_collection)
+
+
+def collect_rarely() -> None:
+    """Let a tool's imports and its batches of rows pass without collections, which free nothing."""
+    gc.set_threshold(_TOOL_THRESHOLD)
 
 
 def after_turn() -> None:

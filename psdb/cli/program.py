@@ -12,15 +12,17 @@ import os
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from psdb import recovery, tools
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
-from psdb.launch.imports import importing_server
+from psdb.launch.imports import importing_server, prepare_transfer
 from psdb_base import optional
 
 if TYPE_CHECKING:
     from psdb.launch.shape import Shape
+
+_TRANSFERS: Final = ("backup", "export", "import", "restore")
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -30,10 +32,13 @@ def main(argv: list[str] | None = None) -> int:
         return EXIT_BAD_OPTIONS
     if sys.platform == "win32":
         _use_utf_8()
+    arguments = sys.argv[1:] if argv is None else argv
+    is_transfer_process = argv is None and any(word in _TRANSFERS for word in arguments[:1])
+    if is_transfer_process:
+        prepare_transfer()
     from psdb.cli import failures, passwords, server_options
     from psdb.cli import options as parsing
 
-    arguments = sys.argv[1:] if argv is None else argv
     if not arguments:
         parsing.build_parser().print_help(sys.stderr)
         return EXIT_BAD_OPTIONS
@@ -43,7 +48,7 @@ def main(argv: list[str] | None = None) -> int:
         return run_server(options, ["psdb", *arguments], ["psdb", *arguments])
     # The tool's credentials are a context variable, and must not outlive this call.
     code = contextvars.copy_context().run(failures.run_tool, _dispatch_tool, options)
-    if argv is None and options.command in ("backup", "export", "import", "restore"):
+    if is_transfer_process:
         _exit_at_once(code)
     return code
 

@@ -1,4 +1,4 @@
-"""Importing the server code, which is most of a server's startup time."""
+"""Importing code, which is most of the startup time of a server or a tool."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.util import find_spec
 from typing import Final
 
 from psdb_world import collector
@@ -37,14 +38,26 @@ class SourceFinder:
         return spec
 
 
+def _add_source_finder() -> None:
+    if SourceFinder not in sys.meta_path:  # after any hooks, which must still see each import
+        sys.meta_path.insert(sys.meta_path.index(PathFinder), SourceFinder)
+
+
+def prepare_transfer() -> None:
+    """Speed up a process that only transfers data. Its imports take longer than a small file."""
+    _add_source_finder()
+    collector.collect_rarely()
+    if find_spec("OpenSSL") is None:  # PyMongo would load `cryptography` before it notices that
+        sys.modules.setdefault("pymongo.pyopenssl_context", None)  # type: ignore[arg-type]
+
+
 @contextmanager
 def importing_server(*, keeps_code: bool = False) -> Iterator[None]:
     """Speed up the imports of a process that is about to become a server.
 
     `keeps_code` fixes the process's version meanwhile, and belongs to its longest imports.
     """
-    if SourceFinder not in sys.meta_path:  # after any hooks, which must still see each import
-        sys.meta_path.insert(sys.meta_path.index(PathFinder), SourceFinder)
+    _add_source_finder()
     hidden = [name for name in _UNUSED if name not in sys.modules]
     sys.modules.update(dict.fromkeys(hidden))  # type: ignore[arg-type]
     try:

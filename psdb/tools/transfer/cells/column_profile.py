@@ -16,7 +16,7 @@ from psdb.tools.transfer.errors import Problem, excerpt
 
 _Groups: TypeAlias = dict[Any, list[Any]]
 
-TOTAL: Final = re.compile(r"(?i)(?:\w++ )?(?:(?:sub)?total[es]?|sum|summe|gesamt\w*)\b.{0,30}$")
+TOTAL: Final = r"(?:\w++ )?(?i:(?:sub)?total[es]?|sum|summe|gesamt\w*)\b.{0,30}$"
 _VERSION_COLUMN: Final = re.compile(
     r"(?<![a-z])(?i:version|ver|release|revision|rev|section|chapter|code|fw|bios)s?(?![a-z])"
     r"|Version|(?i:firmware)"
@@ -25,39 +25,30 @@ _VERSION_COLUMN: Final = re.compile(
 _CODE_COLUMN: Final = re.compile(r"(?<![a-z])(?i:version|code|sku)s?$|(?:Version|Code)$")
 _BUILD_COLUMN: Final = re.compile(r"(?i)(?:^|\b|_)(?:build|patch|software|driver|os|kernel)$")
 DATE_COLUMN: Final = re.compile(r"(?<![a-z])(?i:date|day)(?![a-z])|Date")
-_IP_ADDRESS: Final = re.compile(r"(?:(?:25[0-5]|2[0-4]\d|1?\d?\d)(?:\.(?!$)|$)){4}$")
-_OF_NUMBER: Final[dict[str, Callable[[str], Any]]] = {
-    "number as text": bool,
-    "plus": re.compile(r"\s*\+").match,
-    "minus": re.compile(r"\s*[-\u2212]").match,
-}
-_OF_TEXT: Final[dict[str, Callable[[str], Any]]] = {"padded": lambda text: text != text.strip()}
-_TRAITS: Final[dict[Kind, dict[str, Callable[[str], Any]]]] = {
-    **dict.fromkeys(ANY_NUMBER, _OF_NUMBER),
+_IP_ADDRESS: Final = r"(?:(?:25[0-5]|2[0-4]\d|1?\d?\d)(?:\.(?!$)|$)){4}$"
+_SIGNS: Final = {"plus": r"\s*\+", "minus": r"\s*[-\u2212]"}
+_PADDED: Final = {"padded": r"\s|(?s:.*+)(?<=\s)"}
+_TRAITS: Final[dict[Kind, dict[str, str]]] = dict.fromkeys(ANY_NUMBER, _SIGNS) | {
     Kind.POINT: {
-        **_OF_NUMBER,
-        "trailing zero": re.compile(r"[^.]*+\.\d\d++(?<=0)\s*$").match,
+        **_SIGNS,
+        "trailing zero": r"[^.]*+\.\d\d++(?<=0)\s*$",
         # A year with a month or a week, such as `2025.10` or `10.2020`.
-        "period": re.compile(r"(?:19|20)\d\d\.(?:[0-4]\d|5[0-3])$|[0-5]?\d\.(?:19|20)\d\d$").match,
+        "period": r"(?:19|20)\d\d\.(?:[0-4]\d|5[0-3])$|[0-5]?\d\.(?:19|20)\d\d$",
     },
-    Kind.POINT_GROUPS: {
-        **_OF_NUMBER,
-        "several points": re.compile(r".*\..*\.").match,
-        "address": _IP_ADDRESS.match,
-    },
-    Kind.FORMATTED: {**_OF_TEXT, "address": _IP_ADDRESS.match},
+    Kind.POINT_GROUPS: _SIGNS | {"several points": r".*\..*\.", "address": _IP_ADDRESS},
+    Kind.FORMATTED: _PADDED | {"address": _IP_ADDRESS},
     Kind.TEXT: {
-        **_OF_TEXT,
-        "total": TOTAL.match,
-        "not data": re.compile(r"(?i:(?:grand |sub)?totals?|sum):?$|```").match,
-        "apostrophe": re.compile("'").match,
+        **_PADDED,
+        "total": TOTAL,
+        "not data": r"(?i:(?:grand |sub)?totals?|sum):?$|```",
+        "apostrophe": "'",
         # The exported forms of other types, named by the column type.
-        "boolean": {"true", "false"}.__contains__,
-        "json": re.compile(r'\[(?:[-\d"\[{tfn].*)?\]|\{(?:".*)?\}').fullmatch,
+        "boolean": r"(?:true|false)\Z",
+        "json": r'(?:\[(?:[-\d"\[{tfn].*)?\]|\{(?:".*)?\})\Z',
     },
     Kind.TEXT_DATE: {
-        "dotted": re.compile(r"\d+\.\d+\.\d+$").match,
-        "microseconds": re.compile(r"[^:]*+:\d\d:\d\d[.,]\d{3}0*[1-9]").match,
+        "dotted": r"\d+\.\d+\.\d+$",
+        "microseconds": r"[^:]*+:\d\d:\d\d[.,]\d{3}0*[1-9]",
     },
 }
 
@@ -71,9 +62,9 @@ class ColumnProfile:
     """Statistics of one column, in constant space: a count and the first example of each kind.
 
     Attributes:
-        traits: The first cell with each of `_TRAITS`. The other keys are "rounded", "invalid date",
-            "not dmy" and "not mdy" for a date that has only the other order, and "either order"
-            for one that the order changes.
+        traits: The first cell with each of `_TRAITS`. The other keys are "number as text",
+            "rounded", "invalid date", "not dmy" and "not mdy" for a date that has only the other
+            order, and "either order" for one that the order changes.
         placeholders: The different cells that stand for no value.
         warnings: The doubts about the inferred type.
     """
@@ -104,10 +95,13 @@ class ColumnProfile:
         note(self.counts, self.examples, by_kind)
         for kind, group in by_kind.items():
             texts = [cell for cell in group if type(cell) is str]
-            tests = _TRAITS.get(kind, _OF_TEXT)
-            traits: _Groups = {trait: list(filter(test, texts)) for trait, test in tests.items()}
+            patterns = _TRAITS.get(kind, _PADDED)
+            marked = list(filter(re.compile("|".join(patterns.values())).match, texts))  # few are
+            traits = {k: list(filter(re.compile(p).match, marked)) for k, p in patterns.items()}
             if kind in ANY_NUMBER:
-                traits["rounded"] = [t for t in filter(may_be_rounded, texts) if _is_rounded(t)]
+                long = filter(may_be_rounded, texts)
+                traits["rounded"] = [text for text in long if _is_rounded(text, kind)]
+                traits["number as text"] = texts
             if kind is Kind.TEXT_DATE:
                 traits |= _grouped(texts, _date_trait)
             if kind is Kind.POINT:
@@ -160,8 +154,8 @@ def _grouped(cells: Iterable[Any], key: Callable[[Any], Any]) -> _Groups:
     return groups
 
 
-def _is_rounded(text: str) -> bool:
-    number = normalize_number(text, "." if classify(text) in NUMBERS["."] else ",")
+def _is_rounded(text: str, kind: Kind) -> bool:
+    number = normalize_number(text, "." if kind in NUMBERS["."] else ",")
     return number.count(".") < 2 and not number.lstrip("+-").isdigit() and is_rounded(number)
 
 

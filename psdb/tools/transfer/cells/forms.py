@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple
@@ -163,6 +163,11 @@ _FORMS: Final[dict[type, _Form]] = {
 
 def format_cell(value: Any) -> str:
     return _FORMS.get(type(value), _JSON).format(value)
+
+
+def format_cells(values: Sequence[Any]) -> list[str]:
+    first, *others = set(map(type, values))
+    return list(map(format_cell if others else _FORMS.get(first, _JSON).format, values))
 
 
 def worksheet_cell(value: Any) -> bool | datetime | float | str:

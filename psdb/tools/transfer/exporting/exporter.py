@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from itertools import chain, takewhile
+from operator import itemgetter
 from threading import Thread
 from typing import Any, BinaryIO, Final
 
@@ -155,10 +156,7 @@ def _write_table(
             yield [[name] for name in names]
         for documents in map(bson_codec.decode_all, blocks):
             result.count += len(documents)
-            block = [
-                [one[name] if name in one else find_field(one, name)[1] for one in documents]
-                for name in names
-            ]
+            block = [_column(documents, name) for name in names]
             lost_types.add(block)
             yield block or [[MISSING] * len(documents)]
 
@@ -169,6 +167,13 @@ def _write_table(
         result.warnings = write_delimited(columns(), out, options)
     result.warnings += lost_types.warnings()
     return result
+
+
+def _column(documents: list[Document], name: str) -> list[Any]:
+    try:
+        return list(map(itemgetter(name), documents))
+    except KeyError:
+        return [one[name] if name in one else find_field(one, name)[1] for one in documents]
 
 
 class _ColumnTree:

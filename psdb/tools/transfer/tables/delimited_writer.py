@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from itertools import compress, count
+from operator import itemgetter
 from typing import Any, BinaryIO, Final
 
-from psdb.tools.transfer.cells.forms import escape_formula, format_cell
+from psdb.tools.transfer.cells.forms import escape_formula, format_cells
 from psdb.tools.transfer.errors import excerpt
 from psdb.tools.transfer.options import ExportOptions
 from psdb_base.documents.values import Symbol
@@ -26,7 +27,10 @@ def write_delimited(
     for block in blocks:
         columns = []
         for values in block:
-            texts = [value if type(value) is str else format_cell(value) for value in values]
+            texts = format_cells(values)
+            if _are_plain(texts, delimiter):
+                columns.append(texts)
+                continue
             for at in compress(count(), map(_MAY_BE_FORMULA.match, texts)):
                 if isinstance(values[at], str | Symbol):
                     text, texts[at] = texts[at], escape_formula(texts[at], rule)
@@ -47,3 +51,13 @@ def write_delimited(
         "not run them; psdb import removes it, and --noEscapeFormulas omits it"
     )
     return [message] if escaped and rule is None else []
+
+
+def _are_plain(texts: list[str], delimiter: str) -> bool:
+    """Return whether no cell can need quotes or an apostrophe. This runs no Python for a cell."""
+    joined = "".join(texts)
+    return (
+        not any(mark in joined for mark in ('"', "\r", "\n", delimiter))
+        and list(map(str.strip, texts)) == texts
+        and set(map(itemgetter(slice(1)), texts)).isdisjoint("'-+=@")
+    )

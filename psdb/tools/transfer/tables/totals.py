@@ -25,7 +25,7 @@ def find_totals(rows: Iterable[Row], columns: Sequence[Column], decimal: str) ->
     for count, (line, cells) in enumerate(rows):
         row = [(one, cells[one.position]) for one in columns if one.position < len(cells)]
         numbers = {c.position: n for c, v in row if (n := _amount(v, c.type.decimal or decimal))}
-        label = next((cell for _, cell in row if type(cell) is str and TOTAL.match(cell)), None)
+        label = next((cell for _, cell in row if type(cell) is str and re.match(TOTAL, cell)), None)
         # A row with an `_id` of its own is a document.
         ids = [cell for one, cell in row if one.path[0] == "_id" and not is_blank(cell)]
         if label and numbers and ids in ([], [label]):
