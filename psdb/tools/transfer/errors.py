@@ -24,10 +24,6 @@ class TransferError(ValueError):
         self.cause = message
 
 
-class ConflictError(TransferError):
-    """A merge would damage a stored value. Unlike a rejected row, this stops the import."""
-
-
 class UsageError(TransferError):
     """The options are invalid, contradict each other, or do not apply to the format."""
 

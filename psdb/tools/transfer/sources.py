@@ -6,6 +6,8 @@ import bz2
 import gzip
 import io
 import lzma
+import re
+import tempfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
@@ -16,7 +18,6 @@ from typing import IO, Any, BinaryIO, Final, NamedTuple, TextIO
 import bson
 
 from psdb.tools.transfer.errors import TransferError, excerpt
-from psdb.tools.transfer.spool import temporary_file
 from psdb_base import libraries
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.text_files import encoding_label
@@ -162,7 +163,7 @@ def read_text(file: BinaryIO, encoding: str, newline: str | None = "") -> Iterat
 
 
 def _spool(stack: ExitStack, stream: IO[bytes], size_limit: int | None) -> BinaryIO:
-    copy = stack.enter_context(temporary_file())
+    copy = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 -- the stack closes it
     while chunk := stream.read(_CHUNK_BYTES):
         copy.write(chunk)
         if size_limit is not None and copy.tell() > size_limit:
@@ -171,11 +172,7 @@ def _spool(stack: ExitStack, stream: IO[bytes], size_limit: int | None) -> Binar
 
 
 def _only_member(archive: zipfile.ZipFile) -> str:
-    names = [
-        member.filename
-        for member in archive.infolist()
-        if not member.is_dir() and not member.filename.startswith("__MACOSX/")
-    ]
+    names = [name for name in archive.namelist() if not re.search("/$|^__MACOSX/", name)]
     if len(names) != 1:
         raise TransferError(
             f"the zip archive holds {len(names)} files; extract it and import one file at a time"

@@ -15,11 +15,6 @@ _BLOCK_BYTES: Final = 1024 * 1024
 _SIZE_BYTES: Final = 8
 
 
-def temporary_file() -> BinaryIO:
-    """Return an anonymous file in `TMPDIR`, which the system removes even after a crash."""
-    return tempfile.TemporaryFile()
-
-
 def in_blocks(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
     """Group items into lists of bounded length and size."""
     block, size = [], 0
@@ -34,10 +29,13 @@ def in_blocks(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[
 
 
 class Spool(Generic[T]):
-    """Lists of values that MessagePack can hold. All appends must precede the first iteration."""
+    """Lists of values that MessagePack can hold. All appends must precede the first iteration.
+
+    They are in an anonymous file in `TMPDIR`, which the system removes even after a crash.
+    """
 
     def __init__(self, file: BinaryIO | None = None) -> None:
-        self.file = file or temporary_file()
+        self.file = file or tempfile.TemporaryFile()  # noqa: SIM115 -- `__exit__` closes it
         self.count = 0
 
     def append(self, block: list[T]) -> None:

@@ -7,14 +7,12 @@ import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from psdb.tools.transfer.cells.dates import OPEN_ORDER, parse_date
 from psdb.tools.transfer.cells.kinds import ANY_NUMBER, NUMBERS, Kind, classify, normalize_number
-from psdb.tools.transfer.doubles import is_rounded, may_be_rounded
 from psdb.tools.transfer.errors import Problem, excerpt
-
-_Groups: TypeAlias = dict[Any, list[Any]]
+from psdb.tools.transfer.extended_json.values import is_rounded
 
 TOTAL: Final = r"(?:\w++ )?(?i:(?:sub)?total[es]?|sum|summe|gesamt\w*)\b.{0,30}$"
 _VERSION_COLUMN: Final = re.compile(
@@ -85,7 +83,7 @@ class ColumnProfile:
         counts.pop(None, 0)
         by_kind = _grouped(counts, classify)
 
-        def note(totals: Counter[Any], examples: dict[Any, Example], groups: _Groups) -> None:
+        def note(totals: Counter[Any], examples: dict[Any, Example], groups: Any) -> None:
             for key, group in groups.items():
                 if key and group:
                     totals[key] += sum(map(counts.__getitem__, group))
@@ -99,8 +97,7 @@ class ColumnProfile:
             marked = list(filter(re.compile("|".join(patterns.values())).match, texts))  # few are
             traits = {k: list(filter(re.compile(p).match, marked)) for k, p in patterns.items()}
             if kind in ANY_NUMBER:
-                long = filter(may_be_rounded, texts)
-                traits["rounded"] = [text for text in long if _is_rounded(text, kind)]
+                traits["rounded"] = [text for text in texts if _is_rounded(text, kind)]
                 traits["number as text"] = texts
             if kind is Kind.TEXT_DATE:
                 traits |= _grouped(texts, _date_trait)
@@ -147,7 +144,7 @@ class ColumnProfile:
         return {mark for mark, other in (".,", ",.") if kinds - NUMBERS[other]}
 
 
-def _grouped(cells: Iterable[Any], key: Callable[[Any], Any]) -> _Groups:
+def _grouped(cells: Iterable[Any], key: Callable[[Any], Any]) -> dict[Any, list[Any]]:
     groups = defaultdict(list)
     for cell in cells:
         groups[key(cell)].append(cell)
@@ -156,7 +153,7 @@ def _grouped(cells: Iterable[Any], key: Callable[[Any], Any]) -> _Groups:
 
 def _is_rounded(text: str, kind: Kind) -> bool:
     number = normalize_number(text, "." if kind in NUMBERS["."] else ",")
-    return number.count(".") < 2 and not number.lstrip("+-").isdigit() and is_rounded(number)
+    return not number.lstrip("+-").isdigit() and number.count(".") < 2 and is_rounded(number)
 
 
 def _date_trait(text: str) -> str | None:

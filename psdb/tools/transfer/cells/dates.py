@@ -27,13 +27,13 @@ OPEN_ORDER: Final = re.compile(r"\s*\d\d?[-/]\d")
 """The start of a date in which either the day or the month may be first."""
 
 
-def parse_date(cell: str, order: str) -> datetime:
-    """Raises ValueError. `order` is "dmy" or "mdy". BSON takes a time without offset for UTC."""
+def parse_date(cell: str, order: str | None = None) -> datetime:
+    """Raises ValueError. `order` is "dmy", "mdy" or unknown. A time without offset is in UTC."""
     try:
         return datetime.fromisoformat(cell)
     except ValueError:
         match = _DATE.fullmatch(cell.strip())
-    if match is None:
+    if match is None or (order is None and OPEN_ORDER.match(cell)):
         raise ValueError(cell)
     text, hour, rest, noon, offset = match.groups("")
     if text[4] != "-" or not text[:4].isdigit():

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from bson import Decimal128, Int64
 
 from psdb.tools.transfer.cells import forms
-from psdb.tools.transfer.cells.dates import OPEN_ORDER, parse_date
+from psdb.tools.transfer.cells.dates import parse_date
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.extended_json.values import parse_value
 from psdb.tools.transfer.options import ReadOptions
@@ -58,19 +58,13 @@ class ColumnType(NamedTuple):
     date_order: str = "dmy"
 
 
-def _parse_date(cell: str) -> datetime:
-    if OPEN_ORDER.match(cell):
-        raise ValueError(cell)
-    return parse_date(cell, "dmy")
-
-
 _PARSERS: Final[dict[str, Callable[[str], Any]]] = {
     "auto()": str,
     "binary(base32)": base64.b32decode,
     "binary(base64)": lambda cell: base64.b64decode(cell, validate=True),
     "binary(hex)": bytes.fromhex,
     "boolean()": forms.parse_boolean,
-    "date()": _parse_date,
+    "date()": parse_date,
     "decimal()": Decimal128,
     "double()": float,
     "int32()": lambda cell: forms.parse_integer(cell, 32),

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple
@@ -33,6 +33,7 @@ _DATES: Final = range(-62_135_596_800_000, 253_402_300_800_000)
 _WORKSHEET_DATES: Final = range(-2_203_891_200_000, _DATES.stop)
 """From March 1, 1900. Spreadsheets disagree about earlier dates or cannot show them."""
 _WORKSHEET_DIGITS: Final = 15
+_NOT_FINITE: Final = {"nan": "NaN", "inf": "+Inf", "-inf": "-Inf"}
 _BINARY_SUBTYPES: Final = (*range(1, 10), 128)
 _FORMULAS: Final = {
     None: re.compile(r"'*(?:=|[-+@](?s:.*?)(?:[|!]|(?<![\w.])[\d.]*+[^\W\d][\w.]*+\s*+\())"),
@@ -120,12 +121,6 @@ def _format_date(value: DatetimeMS) -> str:
     return (_EPOCH + timedelta(0, 0, 0, int(value))).isoformat("T", "milliseconds") + "Z"
 
 
-def _format_double(value: float) -> str:
-    if math.isfinite(value):
-        return repr(value)
-    return "NaN" if math.isnan(value) else "+Inf" if value > 0 else "-Inf"
-
-
 def _constant(text: str) -> _Form:
     return _Form(lambda _: text, lambda cell, like: {text: like}[cell])
 
@@ -142,7 +137,7 @@ _FORMS: Final[dict[type, _Form]] = {
     Code: _Form(str, lambda text, like: Code(text, like.scope)),
     DatetimeMS: _Form(_format_date, _parse_date),
     Decimal128: _Form(str, lambda text, _: Decimal128(text.strip())),
-    float: _Form(_format_double, lambda text, _: float(text)),
+    float: _Form(lambda x: _NOT_FINITE.get(text := repr(x), text), lambda text, _: float(text)),
     int: _Form(str, lambda text, _: parse_integer(text, 64)),
     Int64: _Form(lambda value: str(int(value)), lambda text, _: Int64(parse_integer(text, 64))),
     MaxKey: _constant("$MaxKey"),
@@ -163,11 +158,6 @@ _FORMS: Final[dict[type, _Form]] = {
 
 def format_cell(value: Any) -> str:
     return _FORMS.get(type(value), _JSON).format(value)
-
-
-def format_cells(values: Sequence[Any]) -> list[str]:
-    first, *others = set(map(type, values))
-    return list(map(format_cell if others else _FORMS.get(first, _JSON).format, values))
 
 
 def worksheet_cell(value: Any) -> bool | datetime | float | str:

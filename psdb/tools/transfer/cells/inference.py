@@ -33,9 +33,7 @@ from psdb.tools.transfer.options import ReadOptions
 from psdb_base.documents.values import MISSING
 from psdb_query.describe import type_name
 
-_TEXT: Final = frozenset(
-    {Kind.FORMATTED, Kind.OBJECT_ID, Kind.SHORT_DATE, Kind.TEXT, Kind.TEXT_DATE}
-)
+_TEXT: Final = {Kind.FORMATTED, Kind.OBJECT_ID, Kind.SHORT_DATE, Kind.TEXT, Kind.TEXT_DATE}
 _GROUPED: Final = frozenset({Kind.GROUPED_COMMA, Kind.GROUPED_POINT})
 _WITH_COMMA: Final = frozenset({Kind.COMMA, Kind.COMMA_GROUPS})
 _SERIAL: Final = re.compile(r"[34]\d{4}")
@@ -140,9 +138,7 @@ class TypeInference:
         if "invalid date" in profile.traits or not (order := self._date_order(profile)):
             return ColumnType("text", str)
         profile.warn("microseconds", "is cut to milliseconds, as BSON stores a date")
-        return ColumnType(
-            "date", partial(parse_date, order=order), None, self._nulls(profile), order
-        )
+        return ColumnType("date", lambda c: parse_date(c, order), None, self._nulls(profile), order)
 
     def _date_order(self, profile: ColumnProfile, *, may_stay_text: bool = True) -> str | None:
         """Return the order of day and month, which one date such as 1/31/2024 settles."""
@@ -166,34 +162,27 @@ class TypeInference:
         if not profile.count(ANY_NUMBER) or profile.count(_TEXT):
             self._explain_text(profile)
             return _text_type(profile, str)
-        decimal = self._decimal_separator(profile)
-        if decimal is None:
-            return ColumnType("text", str)
-        self._check_digits(profile)
-        nulls = self._nulls(profile, has_nan=True)
-        return ColumnType("number", lambda cell: parse_number(cell, decimal), decimal, nulls)
+        decimal = self._detect_separator(profile)
+        misfits = profile.examples.keys() & ANY_NUMBER - NUMBERS[decimal or "."]
+        if decimal is None and not profile.decimal_separators() > {"."}:
+            remedy = "if it is a number, give its decimal separator: --decimal , or --decimal ."
+            example = profile.first([*_WITH_COMMA, Kind.POINT_GROUPS])
+            profile.warn(example, f"keeps the column text; {remedy}")
+        elif misfits or decimal is None or (decimal == "." and "several points" in profile.traits):
+            cause = f"is not a number with the decimal separator {decimal or '.'!r}"
+            about = profile.first(misfits) if misfits else "several points"
+            profile.warn(about, f"{cause}, so the column stays text")
+        else:
+            self._check_digits(profile)
+            nulls = self._nulls(profile, has_nan=True)
+            return ColumnType("number", lambda cell: parse_number(cell, decimal), decimal, nulls)
+        return ColumnType("text", str)
 
     def _stated_separator(self, profile: ColumnProfile) -> str | None:
         """Return the decimal separator of a column that is known to hold numbers."""
         if len(required := profile.decimal_separators()) == 1 or self._decimal:
             return self._decimal or required.pop()
         return "," if self._delimiter == ";" and profile.count(_WITH_COMMA) else None
-
-    def _decimal_separator(self, profile: ColumnProfile) -> str | None:
-        """Return the separator with which every number of the column can be read, if any."""
-        decimal = self._detect_separator(profile)
-        if decimal is None and not profile.decimal_separators() > {"."}:
-            remedy = "if it is a number, give its decimal separator: --decimal , or --decimal ."
-            example = profile.first([*_WITH_COMMA, Kind.POINT_GROUPS])
-            profile.warn(example, f"keeps the column text; {remedy}")
-            return None
-        misfits = profile.examples.keys() & ANY_NUMBER - NUMBERS[decimal or "."]
-        if misfits or (decimal == "." and "several points" in profile.traits):
-            cause = f"is not a number with the decimal separator {decimal or '.'!r}"
-            about = profile.first(misfits) if misfits else "several points"
-            profile.warn(about, f"{cause}, so the column stays text")
-            return None
-        return decimal
 
     def _detect_separator(self, profile: ColumnProfile) -> str | None:
         required = profile.decimal_separators()

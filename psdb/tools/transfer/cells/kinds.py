@@ -71,13 +71,10 @@ _TO_PYTHON: Final = {
     ",": str.maketrans("\u2212,", "-.", f".{_SPACES}"),
 }
 
+_EITHER: Final = frozenset({Kind.NUMBER, Kind.POINT_GROUPS, Kind.COMMA_GROUPS})
 NUMBERS: Final = {
-    ".": frozenset(
-        {Kind.NUMBER, Kind.POINT, Kind.POINT_GROUPS, Kind.COMMA_GROUPS, Kind.GROUPED_POINT}
-    ),
-    ",": frozenset(
-        {Kind.NUMBER, Kind.COMMA, Kind.COMMA_GROUPS, Kind.POINT_GROUPS, Kind.GROUPED_COMMA}
-    ),
+    ".": _EITHER | {Kind.POINT, Kind.GROUPED_POINT},
+    ",": _EITHER | {Kind.COMMA, Kind.GROUPED_COMMA},
 }
 """The kinds that are numbers, by decimal separator."""
 ANY_NUMBER: Final = NUMBERS["."] | NUMBERS[","]

@@ -16,7 +16,7 @@ from psdb.tools.transfer.cells.kinds import NUMBERS, Kind, classify, normalize_n
 from psdb_base.documents.values import MISSING
 
 _OTHER_NUMBER: Final = re.compile(r"-?[1-9][0-9]{18,}|\s*(?i:nan)\s*")
-_WITHOUT_COMMA: Final = frozenset({Kind.NUMBER, Kind.POINT, Kind.POINT_GROUPS, Kind.GROUPED_POINT})
+_WITHOUT_COMMA: Final = NUMBERS["."] - {Kind.COMMA_GROUPS}
 
 
 def shows_type(value: Any) -> bool:

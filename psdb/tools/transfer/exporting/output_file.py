@@ -17,7 +17,6 @@ from typing import Any, BinaryIO, Final
 
 from psdb.tools.transfer.errors import UsageError
 from psdb.tools.transfer.sources import TEXT_FORMATS, uncompressed_name
-from psdb.tools.transfer.spool import temporary_file
 from psdb_base import libraries
 
 _BINARY_FORMATS: Final = {
@@ -59,7 +58,7 @@ def open_output(name: str | None, *, is_binary: bool) -> Iterator[BinaryIO]:
         compressor = _COMPRESSORS.get(path.suffix.lower())
         with compressor(file, path.stem) if compressor else nullcontext(file) as out:
             if compressor and is_binary:  # its writer seeks, which a compressed stream cannot
-                with temporary_file() as plain:
+                with tempfile.TemporaryFile() as plain:
                     yield plain
                     plain.seek(0)
                     shutil.copyfileobj(plain, out)

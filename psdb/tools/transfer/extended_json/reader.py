@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final, TextIO
 
+from psdb.tools.notation import OldForms
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.extended_json.values import JsonSyntaxError, Losses, parse_document
 from psdb_base.possessive import any_number_of
@@ -81,12 +82,10 @@ class JsonReader:
     def _document(self) -> tuple[int, bytes]:
         self._count += 1
         line = self.losses.line = self._line
-        failed_at = -1
+        failed_at, forms = -1, OldForms.ALL if self._legacy else None
         while True:
             try:
-                raw, end = parse_document(
-                    self._buffer, self._position, legacy=self._legacy, losses=self.losses
-                )
+                raw, end = parse_document(self._buffer, self._position, forms, self.losses)
             except JsonSyntaxError as error:
                 # The buffer may end inside the document. The error is real if more text does not
                 # move it, except in a string, whose error is reported at its start.

@@ -6,6 +6,7 @@ import json
 import re
 from collections import Counter
 from datetime import UTC, datetime
+from decimal import Decimal
 from typing import Any, Final
 
 from bson import Decimal128, Int64
@@ -14,7 +15,6 @@ from bson.datetime_ms import DatetimeMS
 from psdb.tools import notation
 from psdb.tools.constructors import CONSTRUCTORS, Constructor
 from psdb.tools.notation import OldForms
-from psdb.tools.transfer.doubles import is_rounded, may_be_rounded
 from psdb.tools.transfer.errors import Problem, excerpt
 from psdb_base.documents.values import UNDEFINED, Symbol
 from psdb_base.encoding import bson_codec, extjson
@@ -57,7 +57,7 @@ class Losses:
         return extjson.read_value(fields)
 
     def double(self, text: str) -> float:
-        if may_be_rounded(text) and is_rounded(text):
+        if is_rounded(text):
             remedy = 'to keep 34 digits, write it as {"$numberDecimal": "…"}'
             self._note("digits", f"{excerpt(text)} is rounded to a double; {remedy}")
         return float(text)
@@ -75,6 +75,19 @@ class Losses:
         return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
 
 
+def is_rounded(text: str) -> bool:
+    """Return whether conversion to a double loses digits of a number in Python's syntax.
+
+    It does not if the text is a double that was printed with more digits than it needs.
+    """
+    is_short = len(text) <= 16 and "e" not in text and "E" not in text
+    if is_short or repr(number := float(text)) == text:  # the usual cases, and much faster
+        return False
+    exact = Decimal(text)
+    printed = f"{number:.{len(exact.as_tuple().digits)}g}"
+    return exact != Decimal(repr(number)) and exact != Decimal(printed)
+
+
 def parse_value(text: str) -> Any:
     """Parse any value in Extended JSON or mongo shell notation. Raises ValueError."""
     wrapped = f'{{"":{text}\n}}'
@@ -85,29 +98,24 @@ def parse_value(text: str) -> Any:
 def parse_either(text: str, start: int, forms: OldForms) -> bytes:
     """Parse a document in Extended JSON or mongo shell notation that extends to the end."""
     try:
-        raw, end = parse_document(text, start, legacy=False)
+        raw, end = parse_document(text, start, None, Losses())
     except JsonSyntaxError:
-        raw, end = parse_document(text, start, legacy=True, forms=forms)
+        raw, end = parse_document(text, start, forms, Losses())
     if text[end:].strip():
         raise JsonSyntaxError("unexpected text after the document", end)
     return raw
 
 
 def parse_document(
-    text: str,
-    start: int,
-    *,
-    legacy: bool,
-    forms: OldForms = OldForms.ALL,
-    losses: Losses | None = None,
+    text: str, start: int, forms: OldForms | None, losses: Losses
 ) -> tuple[bytes, int]:
     """Parse the document at offset `start`; return its BSON and the offset after it.
 
-    Raises JsonSyntaxError for invalid syntax, and ValueError for a value that BSON cannot hold.
+    With `forms`, it is in shell notation. Raises JsonSyntaxError for invalid syntax, and
+    ValueError for a value that BSON cannot hold.
     """
-    losses = losses or Losses()
     try:
-        if legacy:
+        if forms is not None:
             parser = _LegacyParser(text, start, losses, forms=forms)
             return _encode(parser.value(0)), parser.position
         try:

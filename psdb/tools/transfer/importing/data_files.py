@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import BinaryIO, Final
 
 import orjson
+from msgspec import msgpack
 
 from psdb.tools.transfer.errors import Problem, TransferError
 from psdb.tools.transfer.extended_json.reader import JsonReader
@@ -22,7 +23,6 @@ from psdb_world.real import RealDisk
 
 _OF_SERVER: Final = re.compile(rb'"c": ?"[0-9a-f]{8}"|","(?:rid":\d+,"o"|gone":\d+\}|psdb":")')
 """A line of the server still has one of these parts if it is damaged or reformatted."""
-_LINE_NUMBER_BYTES: Final = 8
 
 
 def read_data_file(file: BinaryIO, errors: list[Problem]) -> Iterator[tuple[int, bytes]]:
@@ -45,12 +45,12 @@ def read_data_file(file: BinaryIO, errors: list[Problem]) -> Iterator[tuple[int,
         if not (documents := _plain_documents(line)):
             errors.append(Problem(number, "the line is damaged, and is not imported"))
         for raw in documents:
-            added[len(added) + 1] = number.to_bytes(_LINE_NUMBER_BYTES) + raw
+            added[len(added) + 1] = msgpack.encode((number, raw))
 
     for line in intact_among(lines(), read_unsealed):
         row = orjson.loads(line)
         if "rid" in row:
-            records[row["rid"]] = number.to_bytes(_LINE_NUMBER_BYTES) + read_document(row["o"])[0]
+            records[row["rid"]] = msgpack.encode((number, read_document(row["o"])[0]))
         elif "gone" in row:
             records.pop(row["gone"], None)
         else:
@@ -59,8 +59,7 @@ def read_data_file(file: BinaryIO, errors: list[Problem]) -> Iterator[tuple[int,
             except MongoError as error:
                 raise TransferError(error.message) from None
     for table in (records, added):
-        for entry in table.values():
-            yield int.from_bytes(entry[:_LINE_NUMBER_BYTES]), entry[_LINE_NUMBER_BYTES:]
+        yield from map(msgpack.decode, table.values())
 
 
 def _plain_documents(line: bytes) -> list[bytes]:

@@ -19,6 +19,7 @@ from psdb.tools.transfer.options import WriteOptions
 from psdb_base.documents.values import Document
 
 _REPORTED_ERRORS_MAX: Final = 10
+_COUNTS: Final = ("n", "nInserted", "nMatched", "nUpserted", "nRemoved")
 
 
 @dataclass
@@ -102,34 +103,24 @@ def _write(
             outcome = collection.bulk_write(
                 batch.operations, options.ordered, options.bypass_validation
             )
-            if not outcome.acknowledged:
-                return len(batch.operations), [], batch.unchanged
-            reply = outcome.bulk_api_result
+            reply = outcome.bulk_api_result if outcome.acknowledged else {"n": len(batch.lines)}
     except BulkWriteError as error:
         reply = error.details
-    for failure in reply["writeConcernErrors"]:
+    for failure in filter(None, reply.get("writeConcernErrors", [reply.get("writeConcernError")])):
         raise TransferError(
             f"the write concern was not satisfied ({failure['errmsg']}); check the replica set, "
             "then repeat the import with --mode upsert or --drop"
         )
-    errors = [
-        Problem(batch.lines[row["index"]], describe_rejection(row)) for row in reply["writeErrors"]
-    ]
-    written = sum(reply.get(name, 0) for name in ("nInserted", "nMatched", "nUpserted", "nRemoved"))
+    failures = reply.get("writeErrors", ())
+    errors = [Problem(batch.lines[one["index"]], describe_rejection(one)) for one in failures]
+    written = sum(reply.get(name, 0) for name in _COUNTS)
     return written, errors, 0 if errors and options.ordered else batch.unchanged
 
 
 def _run_command(collection: Collection[Any], fields: Document, options: WriteOptions) -> Document:
-    """Write one document, and return the reply in the form of a bulk write's."""
     command = {"insert" if "documents" in fields else "update": collection.name, **fields}
     if options.bypass_validation:
         command["bypassDocumentValidation"] = True
     if concern := collection.write_concern.document:
         command["writeConcern"] = concern
-    reply = collection.database.command(command)
-    failure = reply.get("writeConcernError")
-    return {
-        "nInserted": reply.get("n", 1),  # MongoDB reports no count for `w: 0`
-        "writeErrors": reply.get("writeErrors", []),
-        "writeConcernErrors": [failure] if failure else [],
-    }
+    return {"n": 1, **collection.database.command(command)}  # MongoDB reports no count for `w: 0`

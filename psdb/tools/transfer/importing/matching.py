@@ -18,9 +18,10 @@ from pymongo import ReadPreference
 from pymongo.collection import Collection
 
 from psdb.tools.transfer.cells.forms import cell_text, is_cell_of, readings
+from psdb.tools.transfer.importing.reader import CheckedInput
+from psdb.tools.transfer.options import WriteOptions
 from psdb.tools.transfer.raw_documents import read_raw
 from psdb.tools.transfer.spool import in_blocks
-from psdb.tools.transfer.tables.columns import Column
 from psdb.tools.transfer.tables.field_paths import set_path, value_at
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
@@ -34,6 +35,7 @@ _READINGS_MAX: Final = 200
 _CANDIDATES_MAX: Final = 16
 """The number of documents that are compared with a row if its key is not unique."""
 _VALUE_BYTES: Final = 50
+"""The assumed size of a value in `$in`, which bounds a query."""
 _PLAIN_IDS: Final = (int, Int64, ObjectId, str)
 
 
@@ -48,17 +50,15 @@ class TableRow(NamedTuple):
 class Matcher:
     """Finds stored documents by their keys.
 
-    If the keys in `sample` have leading zeros, a key that has lost them is found too, so that the
+    If the stored keys have leading zeros, a key that has lost them is found too, so that the
     merge stops instead of adding a second document.
     """
 
     def __init__(
-        self,
-        collection: Collection[Any],
-        columns: Sequence[Column],
-        keys: Sequence[str],
-        sample: Sequence[Document],
+        self, collection: Collection[Any], table: CheckedInput, options: WriteOptions
     ) -> None:
+        columns, keys = table.columns, options.upsert_fields
+        sample = [] if options.mode == "delete" else table.sample
         stored = (key_value(document, key) for document in sample for key in keys)
         self._code_widths = {len(one) for one in stored if type(one) is str and one[:1] == "0"}
         self._collection = collection.with_options(read_preference=ReadPreference.PRIMARY)
@@ -73,9 +73,13 @@ class Matcher:
             for key in {"_id", *keys}
         }
         self.key_indexes = [index for key in keys for index in self.key_columns[key]]
+        self._blank_ids: dict[bytes, int] = {}
 
-    def has_blank_id(self, row: TableRow) -> bool:
-        return all(row.cells[index] in ("", MISSING) for index in self.key_columns["_id"])
+    def is_claimed(self, row: TableRow, stored: Document) -> bool:
+        """Only the first row with a blank `_id` is the document whose `_id` is null or empty."""
+        if self._keys != ["_id"] or {row.cells[at] for at in self.key_indexes} - {"", MISSING}:
+            return False
+        return self._blank_ids.setdefault(order.key(stored["_id"]), row.line) != row.line
 
     def stored_bson(self, documents: list[Document]) -> set[bytes]:
         """Return the stored documents with these `_id`s, which takes far less than `candidates`.
@@ -113,8 +117,7 @@ class Matcher:
 
     def _id_field_readings(self, row: TableRow) -> list[_Readings]:
         """Search by field only if a row has too many combinations, because that needs a scan."""
-        indexes = self.key_columns["_id"]
-        choices = [self._cell_readings(row, index, [MISSING, None]) for index in indexes]
+        choices = [self._cell_readings(row, index) for index in self.key_columns["_id"]]
         if prod(map(len, choices)) * factorial(len(choices)) <= _READINGS_MAX:
             return []
         return list(map(_by_sort_key, choices))
@@ -138,7 +141,7 @@ class Matcher:
             values = self._documents(row, indexes, key.count(".") + 1, reorder=reorder)
         return _by_sort_key(islice(values, _READINGS_MAX))
 
-    def _cell_readings(self, row: TableRow, index: int, blanks: list[Any]) -> list[Any]:
+    def _cell_readings(self, row: TableRow, index: int, blanks: Any = (MISSING, None)) -> list[Any]:
         cell, value = row.cells[index], row.values[index]
         if cell is MISSING or cell == "":
             return [*blanks, ""]
@@ -155,13 +158,11 @@ class Matcher:
         self, row: TableRow, indexes: list[int], depth: int, *, reorder: bool
     ) -> Iterator[Document]:
         """Yield the readings of a key that is a document, with a column for each field."""
-        choices = [self._cell_readings(row, index, [MISSING, None]) for index in indexes]
-        for values in product(*choices):
+        for values in product(*(self._cell_readings(row, index) for index in indexes)):
             document: Document = {}
             for index, value in zip(indexes, values, strict=True):
                 if value is not MISSING:
-                    path = self._columns[index].path[depth:]
-                    set_path(document, path, value, row.line, mode="pad")
+                    set_path(document, self._columns[index].path[depth:], value, row.line, pad=True)
             # Equality depends on the order of the fields, which a table does not record.
             yield from map(dict, permutations(document.items())) if reorder else [document]
 

@@ -3,7 +3,7 @@
 A cell that equals the exported form of the stored value leaves that value alone. An edited cell is
 read as the type of the stored value. If there is none, or that fails, the cell gets the value that
 a plain import gives it. A cell that is known to be damaged, that is not of the type on which the
-collection agrees, or whose field has changed since the export, raises ConflictError.
+collection agrees, or whose field has changed since the export, raises TransferError.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from psdb.tools.transfer.cells import forms, kinds
 from psdb.tools.transfer.cells.stored_types import read_as, shows_type
-from psdb.tools.transfer.errors import ConflictError, Problem, excerpt
+from psdb.tools.transfer.errors import Problem, TransferError, excerpt
 from psdb.tools.transfer.importing.matching import TableRow
 from psdb.tools.transfer.importing.reader import CheckedInput
 from psdb.tools.transfer.tables.columns import Column
@@ -52,7 +52,7 @@ class Merger:
         pairs = zip(row.cells, self._record.headings, strict=True)
         if any(self._differs(cell, exported.get(heading)) for cell, heading in pairs):
             cause = "the row was edited, but its document has been deleted or has another key"
-            raise ConflictError(f"{cause}; {_OVERWRITE}", row.line)
+            raise TransferError(f"{cause}; {_OVERWRITE}", row.line)
         return bool(exported)
 
     def apply(self, row: TableRow, document: Document, *, is_new: bool) -> list[FieldPath]:
@@ -75,7 +75,7 @@ class Merger:
                 value = self._read(column, cell, value, stored)
             if not order.identical(value, stored) and self._may_write(row, index, stored):
                 self._check(row.line, column, cell, value, stored)
-                changed.append(set_path(document, path, value, row.line, mode="replace"))
+                changed.append(set_path(document, path, value, row.line, pad=True, force=True))
         return changed + [_remove(document, path) for path in reversed(cleared)]
 
     def _read(self, column: Column, cell: Any, inferred: Any, stored: Any) -> Any:
@@ -107,7 +107,7 @@ class Merger:
         if exported and self._differs(forms.worksheet_cell(stored), exported):
             cause = f"column {excerpt(name)} was edited, but the database has changed it to "
             cause += f"{excerpt(forms.format_cell(stored))} since the export"
-            raise ConflictError(f"{cause}; {_OVERWRITE}", line)
+            raise TransferError(f"{cause}; {_OVERWRITE}", line)
 
     def _check(self, line: int, column: Column, cell: Any, value: Any, stored: Any) -> None:
         """Stop before a damaged cell is written, and report a change of type."""
@@ -115,12 +115,12 @@ class Merger:
         old, like = forms.format_cell(stored), stored if shows_type(stored) else column.like
         if kinds.is_error(cell) and not (column.declared and value == cell):
             remedy = "correct it, or add --parseGrace skipField to omit such cells"
-            raise ConflictError(f"{subject} is an error of the spreadsheet; {remedy}", line)
+            raise TransferError(f"{subject} is an error of the spreadsheet; {remedy}", line)
         if column.declared:
             return
         if _has_lost_digits(forms.cell_text(cell), old, like):
             flag = column.profile.flag("string" if type(like) is str else "auto")
-            raise ConflictError(
+            raise TransferError(
                 f"{subject} has lost digits{f' of {excerpt(old)}' if old else ''}, as when a "
                 f"spreadsheet opens a CSV file; edit an .xlsx export, or {flag} to write it",
                 line,
@@ -131,7 +131,7 @@ class Merger:
             cause = f"{subject} is not of the stored type, {type_name(like)}"
             remedy = "correct it, or choose a type with --columnType"
             if self._is_strict and _changes_type(value, column.like):
-                raise ConflictError(f"{cause}; {remedy} or a --parseGrace", line)
+                raise TransferError(f"{cause}; {remedy} or a --parseGrace", line)
             message = f"{cause}, and becomes {type_name(value)}; {remedy}"
             self.warnings.setdefault(column.name, Problem(line, message))
 

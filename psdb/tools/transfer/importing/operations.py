@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
-from functools import partial
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field, replace
 from itertools import islice, takewhile
 from typing import Any
 
 from pymongo import DeleteOne, InsertOne, ReplaceOne, UpdateOne
 from pymongo.collection import Collection
 
-from psdb.tools.transfer.errors import ConflictError, Problem, TransferError, excerpt
+from psdb.tools.transfer.errors import Problem, TransferError, excerpt
 from psdb.tools.transfer.importing.matching import Matcher, TableRow, key_value
 from psdb.tools.transfer.importing.merging import Merger
 from psdb.tools.transfer.importing.reader import CheckedInput, size_error
@@ -22,7 +21,6 @@ from psdb.tools.transfer.spool import in_blocks
 from psdb.tools.transfer.tables.field_paths import FieldPath, dotted, value_at
 from psdb.tools.transfer.workbooks.export_record import ExportRecord
 from psdb_base.collection_definitions import write_options
-from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 
@@ -43,33 +41,19 @@ class Batch:
 def document_batches(checked: CheckedInput, options: WriteOptions) -> Iterator[Batch]:
     """Yield the operations that do not depend on the stored documents."""
     for block in checked.spool.blocks():
-        yield from _batches(block, lambda document: _operation(document[1], options), options)
+        yield from _batches((line, _operation(line, raw, options)) for line, raw in block)
 
 
-def _batches(
-    rows: Iterable[Any],
-    operation_of: Callable[[Any], Any],
-    options: WriteOptions,
-    unchanged: int = 0,
-) -> Iterator[Batch]:
-    """Each row begins with its line."""
-    batch = Batch(unchanged=unchanged)
-    for row in rows:
-        try:
-            operation = operation_of(row)
-        except ConflictError:
-            raise
-        except TransferError as error:
-            operation = Problem(row[0], str(error))
+def _batches(operations: Iterable[tuple[int, Any]], unchanged: int = 0) -> Iterator[Batch]:
+    batch = Batch()
+    for line, operation in operations:
         if isinstance(operation, dict | Problem):
-            yield from (batch, Batch([operation], [row[0]]))
+            yield from (batch, Batch([operation], [line]))
             batch = Batch()
-        elif operation is None:
-            batch.unchanged += options.mode != "delete"
-        else:
+        elif operation is not None:
             batch.operations.append(operation)
-            batch.lines.append(row[0])
-    yield batch
+            batch.lines.append(line)
+    yield replace(batch, unchanged=unchanged)
 
 
 class TableMerge:
@@ -83,15 +67,13 @@ class TableMerge:
         self, collection: Collection[Any], checked: CheckedInput, options: WriteOptions
     ) -> None:
         self._checked, self._options = checked, options
-        sample = [] if options.mode == "delete" else checked.sample
-        self._matcher = Matcher(collection, checked.columns, options.upsert_fields, sample)
+        self._matcher = Matcher(collection, checked, options)
         uuid, rows = checked.export_record or ("", [""])
         if uuid and (options.overwrite or options.drop or uuid != collection_uuid(collection)):
             uuid, rows = "", [""]
         headings = [column.heading for column in checked.columns]
         keys = [self._matcher.key_columns["_id"], self._matcher.key_indexes]
         self.merger = Merger(checked, ExportRecord(uuid, rows, headings, keys))
-        self._blank_ids: dict[bytes, int] = {}
         self._unchanged = 0
         """The number of rows before the first batch with a write, which need no second look."""
         if options.mode != "delete":
@@ -124,12 +106,14 @@ class TableMerge:
                 if raw not in same
             ]
             found = {} if is_empty else self._matcher.candidates(rows)
-            operation_of = partial(self._for_row, found, set())
-            yield from _batches(rows, operation_of, options, len(block) - len(rows))
+            deleted: set[int] = set()
+            writes = [(row.line, self._for_row(row, found, deleted)) for row in rows]
+            unchanged = len(block) - sum(operation is not None for _, operation in writes)
+            yield from _batches(writes, 0 if options.mode == "delete" else unchanged)
 
-    def _for_row(self, found: dict[int, list[Document]], deleted: set[int], row: TableRow) -> Any:
+    def _for_row(self, row: TableRow, found: dict[int, list[Document]], deleted: set[int]) -> Any:
         stored = next((one for one in found.get(row.line, ()) if id(one) not in deleted), None)
-        if stored is None or self._is_claimed(row, stored):
+        if stored is None or self._matcher.is_claimed(row, stored):
             return None if self._options.mode == "delete" else self._for_new(row)
         # The key is included because it may be the shard key, and `_id` is unique per shard.
         keys = {path: key_value(stored, path) for path in ("_id", *self._options.upsert_fields)}
@@ -143,12 +127,6 @@ class TableMerge:
             return ReplaceOne(_filter(keys), encode_document(stored))
         return None
 
-    def _is_claimed(self, row: TableRow, stored: Document) -> bool:
-        """Only the first row with a blank `_id` is the document whose `_id` is null or empty."""
-        if not self._matcher.has_blank_id(row) or list(self._options.upsert_fields) != ["_id"]:
-            return False
-        return self._blank_ids.setdefault(order.key(stored["_id"]), row.line) != row.line
-
     def _for_new(self, row: TableRow) -> Any:
         if self.merger.was_deleted(row):
             return None
@@ -156,20 +134,20 @@ class TableMerge:
             column, cell = self._checked.columns[index], row.cells[index]
             is_new_id = cell == "" and column.path[0] == "_id"
             if cell in column.type.nulls and not is_new_id:
-                raise ConflictError(
+                raise TransferError(
                     f"the key {excerpt(column.name)} has no value, but {excerpt(cell)}; correct "
                     f"it, or {column.profile.flag('auto')} to match it as text",
                     row.line,
                 )
         document: Document = {}
         self.merger.apply(row, document, is_new=True)
-        return _operation(bson_codec.encode(document), self._options, is_row=True)
+        return _operation(row.line, bson_codec.encode(document), self._options, is_row=True)
 
 
-def _operation(raw: bytes, options: WriteOptions, *, is_row: bool = False) -> Any:
-    """Return a document's write or `Batch.command`, or None if there is nothing to delete."""
+def _operation(line: int, raw: bytes, options: WriteOptions, *, is_row: bool = False) -> Any:
+    """Return a document's operation for a `Batch`, or None if there is nothing to delete."""
     if error := size_error(raw):
-        raise TransferError(error)
+        return Problem(line, error)
     exact = write_options([raw]) if options.keeps_empty_timestamps else {}
     whole = raw_document(raw)
     insert = {"documents": [whole], **exact} if exact else InsertOne(whole)
@@ -187,7 +165,7 @@ def _operation(raw: bytes, options: WriteOptions, *, is_row: bool = False) -> An
             update = _update(document, [(name,) for name in document])
         return UpdateOne(_filter(keys), update, upsert=True)
     if next(iter(document)).startswith("$"):
-        raise TransferError("a replacement cannot begin with a $ field; rename the field")
+        return Problem(line, "a replacement cannot begin with a $ field; rename the field")
     if exact:
         return {"updates": [{"q": _filter(keys), "u": whole, "upsert": True}], **exact}
     return ReplaceOne(_filter(keys), whole, upsert=True)

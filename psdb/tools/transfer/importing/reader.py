@@ -6,7 +6,7 @@ import io
 import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO, Final, TypeVar
@@ -38,7 +38,6 @@ T = TypeVar("T")
 _SAMPLE_BYTES: Final = 4096
 _SAMPLE_DOCUMENTS: Final = 1000
 _SAMPLE_DOCUMENT_BYTES: Final = 8 * 1024 * 1024
-_NESTING_REMARK: Final = " (--literalNames keeps the names)"
 _CLEARLY_JSON: Final = re.compile(r'(?:\[\s*)?\{\s*"[^"\n]*"\s*:')
 _PROBABLY_JSON: Final = re.compile(r"$|\{|\[\s*(?:$|[\]\[{])|//|/\*|```json")
 
@@ -82,18 +81,15 @@ class CheckedInput:
     @property
     def summary(self) -> str:
         """One line that states everything that was detected."""
-        groups: dict[str, dict[str, None]] = {}
-        for one in self.columns:
-            groups.setdefault(one.type.name, {})[one.profile.name] = None
-        groups["nested"] = {one.profile.name: None for one in self.columns if one.path[1:]}
-        stored = (one.profile.name for one in self.columns if one.like is not MISSING)
-        groups["types of the collection"] = dict.fromkeys(stored)
-        lists = [
-            f"{label}: {listing(list(names))}{_NESTING_REMARK * (label == 'nested')}"
-            for label, names in groups.items()
-            if names
-        ]
-        return "; ".join([", ".join([*self.description, f"{self.count:,} document(s)"]), *lists])
+        by_type: dict[str, list[str]] = {}
+        for name, type_name in self.column_types.items():
+            by_type.setdefault(type_name, []).append(name)
+        phrases = [f"{type_name}: {listing(names)}" for type_name, names in by_type.items()]
+        if nested := {one.profile.name: 0 for one in self.columns if one.path[1:]}:
+            phrases.append(f"nested: {listing([*nested])} (--literalNames keeps the names)")
+        if stored := {one.profile.name: 0 for one in self.columns if one.like is not MISSING}:
+            phrases.append(f"types of the collection: {listing([*stored])}")
+        return "; ".join([", ".join([*self.description, f"{self.count:,} document(s)"]), *phrases])
 
     def preview(self, count: int) -> list[Document]:
         return [bson_codec.decode(raw) for _, raw in islice(self.spool, count)]
@@ -108,6 +104,7 @@ class CheckedInput:
             self.description = ["PSDB data file"]
         elif is_workbook(file):
             self._check_options("a workbook")
+            self.options = replace(self.options, unescape_formulas=False)
             with open_workbook(file, self.options) as table:
                 self._read_table(table)
         elif first_bytes(file).startswith(parquet.SIGNATURE):

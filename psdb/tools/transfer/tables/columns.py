@@ -79,9 +79,9 @@ class Column:
         return None
 
 
-def make_columns(headings: Sequence[str], options: ReadOptions, *, is_text: bool) -> list[Column]:
+def make_columns(headings: Sequence[str], options: ReadOptions) -> list[Column]:
     """Return a column for each heading that is not blank."""
-    unescape = partial(unescape_formula, rule=options.unescape_formulas if is_text else False)
+    unescape = partial(unescape_formula, rule=options.unescape_formulas)
     typed = [split_heading(unescape(heading), options) for heading in headings]
     names = [name if options.literal_names else " ".join(name.split()) for name, _ in typed]
     elements = set() if options.literal_names else element_columns(names)

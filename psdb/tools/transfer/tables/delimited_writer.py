@@ -8,7 +8,7 @@ from itertools import compress, count
 from operator import itemgetter
 from typing import Any, BinaryIO, Final
 
-from psdb.tools.transfer.cells.forms import escape_formula, format_cells
+from psdb.tools.transfer.cells.forms import escape_formula, format_cell
 from psdb.tools.transfer.errors import excerpt
 from psdb.tools.transfer.options import ExportOptions
 from psdb_base.documents.values import Symbol
@@ -27,7 +27,8 @@ def write_delimited(
     for block in blocks:
         columns = []
         for values in block:
-            texts = format_cells(values)
+            is_text = set(map(type, values)) == {str}
+            texts = list(values if is_text else map(format_cell, values))
             if _are_plain(texts, delimiter):
                 columns.append(texts)
                 continue

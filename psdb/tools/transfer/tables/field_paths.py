@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb_base.documents.values import MISSING
 
 FieldPath: TypeAlias = tuple[str | int, ...]
 """Field names and array indexes."""
-_Mode: TypeAlias = Literal["pad", "replace", "strict"]
 
 _ARRAY_INDEX: Final = re.compile(r"0|[1-9][0-9]{0,8}")
 _SEPARATOR: Final = re.compile(r"(?<![0-9])\.|\.(?![0-9])")
@@ -81,22 +80,22 @@ def check_paths(columns: Iterable[tuple[str, FieldPath]], line: int | None) -> N
                     "a dot denotes an embedded field; rename one of them, or add --literalNames",
                     line,
                 )
-        set_path(template, path, None, line, mode="strict")
+        set_path(template, path, None, line, pad=False)
 
 
 def set_path(
-    document: Any, path: FieldPath, value: Any, line: int | None, *, mode: _Mode
+    document: Any, path: FieldPath, value: Any, line: int | None, *, pad: bool, force: bool = False
 ) -> FieldPath:
     """Set a value, and return the shortest path that was created or replaced.
 
-    "pad" fills the gaps of an array with null, and "replace" also overwrites what is in the way.
+    `pad` fills the gaps of an array with null, and `force` overwrites what is in the way.
     """
     container = document
     changed: FieldPath = ()
     for depth, key in enumerate(path, 1):
         new = value if depth == len(path) else [] if type(path[depth]) is int else {}
         if type(key) is int:
-            if key > len(container) and mode == "strict":
+            if key > len(container) and not pad:
                 raise TransferError(
                     f"{excerpt(dotted(path))} would leave a gap in its array; array indexes must "
                     "start from 0 and increase sequentially",
@@ -105,7 +104,7 @@ def set_path(
             container += [None] * (key + 1 - len(container))
         old = value_at(container, (key,))
         if depth == len(path) or type(old) is not type(new):
-            if mode != "replace" and old not in (None, MISSING):
+            if not force and old not in (None, MISSING):
                 raise TransferError(
                     f"{excerpt(dotted(path[:depth]))} has values in several columns; clear one of "
                     "them, or add --literalNames",

@@ -20,9 +20,7 @@ _VALUE: Final = re.compile(
     r"\d{4}-\d\d-\d\d.*|\S+@\S+\.\w+|https?://\S+|\d+(?:\.\d+){3}|(?i:true|false)"
     r"|\d\d?(?::\d\d){1,2}"
 )
-_VALUE_KINDS: Final = frozenset(
-    {Kind.FORMATTED, Kind.HEX_ID, Kind.OBJECT_ID, Kind.SHORT_DATE, Kind.TEXT_DATE}
-)
+_VALUE_KINDS: Final = {Kind.FORMATTED, Kind.HEX_ID, Kind.OBJECT_ID, Kind.SHORT_DATE, Kind.TEXT_DATE}
 
 
 def find_header(rows: Sequence[Row]) -> int:

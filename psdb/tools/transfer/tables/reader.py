@@ -49,7 +49,7 @@ class TableReader:
         self._mismatches: dict[str, tuple[Problem, int]] = {}
         """The first cell of each column that is not of its type, and the number of such cells."""
         headings, rows = (options.fields, table.rows) if options.fields else self._read_header()
-        self.columns = make_columns(headings, options, is_text=table.delimiter is not None)
+        self.columns = make_columns(headings, options)
         for block in in_blocks(rows, row_size):
             spool.append(block)
             self._profile(block)
@@ -65,17 +65,14 @@ class TableReader:
         phrases = list(self._table.description)
         if any(one.type.name == "number" and one.type.decimal == "," for one in self.columns):
             phrases.append("decimal comma")
-        if self._header_line is not None:
-            phrases.append(f"header on line {self._header_line}{self._header_remark()}")
-        return phrases + [f"{len(self._totals)} row(s) of totals skipped"] * bool(self._totals)
-
-    def _header_remark(self) -> str:
+        header = f"header on line {self._header_line}"
         if self._title_rows:
-            return f" ({self._title_rows} title row(s) skipped; --skipLines 0 keeps them)"
+            header += f" ({self._title_rows} title row(s) skipped; --skipLines 0 keeps them)"
         # Above a column of another type, a name is recognizable as one.
-        if all(one.type.name == "text" for one in self.columns) and not self._options.header_line:
-            return " (if there is none, give --fields)"
-        return ""
+        elif all(one.type.name == "text" for one in self.columns) and not self._options.header_line:
+            header += " (if there is none, give --fields)"
+        phrases += [header] * (self._header_line is not None)
+        return phrases + [f"{len(self._totals)} row(s) of totals skipped"] * bool(self._totals)
 
     # Reading
 
@@ -114,8 +111,7 @@ class TableReader:
         message = f"column {position + 1} has no name and becomes {name}; name it, or give --fields"
         self.warnings.append(Problem(line, message))
         heading = f"{name}.auto()" if self._options.columns_have_types else name
-        is_text = self._table.delimiter is not None
-        (column,) = make_columns([""] * position + [heading], self._options, is_text=is_text)
+        (column,) = make_columns([""] * position + [heading], self._options)
         self.columns = sorted([*self.columns, column], key=lambda one: one.position)
         column.profile.placeholders.add("")  # the earlier blocks
         return column.profile
@@ -162,15 +158,14 @@ class TableReader:
     def blocks(self) -> Iterator[tuple[Iterable[tuple[int, bytes]], Iterable[Sequence[Any]]]]:
         """Yield lines with their BSON, and their cells; None is one that is absent or ignored."""
         names = [column.name for column in self.columns]
-        is_flat = all(len(one.path) == 1 and not one.is_sparse for one in self.columns)
         for block in self._row_blocks():
             lines, rows = zip(*block, strict=True)
             table = dict(enumerate(zip_longest(*rows)))
             cells = [list(table.get(one.position, [None] * len(lines))) for one in self.columns]
-            self._has_gaps = False
+            self._is_plain = all(len(one.path) == 1 and not one.is_sparse for one in self.columns)
             values = [self._values(c, lines, v) for c, v in zip(self.columns, cells, strict=True)]
             documents: list[Any]
-            if is_flat and not self._has_gaps:
+            if self._is_plain:
                 documents = [dict(zip(names, row)) for row in zip(*values)]  # noqa: B905 -- faster
             else:
                 documents = list(map(self._document, lines, zip(*values, strict=True)))
@@ -193,9 +188,7 @@ class TableReader:
             if value is not MISSING and len(column.path) == 1 and not column.is_sparse:
                 document[column.name] = value
             elif value is not MISSING:
-                set_path(
-                    document, column.path, value, line, mode="pad" if column.is_sparse else "strict"
-                )
+                set_path(document, column.path, value, line, pad=column.is_sparse)
         return document
 
     def _values(self, column: Column, lines: Sequence[int], cells: list[Any]) -> list[Any]:
@@ -230,7 +223,7 @@ class TableReader:
             values = list(map((known | special).__getitem__, cells))
         omitted = {cell for cell, value in special.items() if value in (MISSING, _SKIP_ROW)}
         if not omitted.isdisjoint(cells):
-            self._has_gaps = True
+            self._is_plain = False
             if (column.is_sparse or column.path[0] == "_id") and not options.ignore_blanks:
                 omitted.discard("")
             cells[:] = [None if cell in omitted else cell for cell in cells]
@@ -248,12 +241,11 @@ class TableReader:
         else:
             message += f"of the type that the field has in the collection, {column.type.name}"
             remedy = f"correct it, or {column.profile.flag('string')} or another type"
-        if options.parse_grace == "stop":
-            if column.declared or not options.keep_cells:
-                raise TransferError(f"{message}; {remedy}", line)
-            return self._inference.per_cell(cell)  # a merge decides, by the row's own document
-        first, count = self._mismatches.get(column.name, (Problem(line, message), 0))
-        self._mismatches[column.name] = first, count + cells.count(cell)
-        if options.parse_grace == "autoCast":
+        if options.parse_grace != "stop":
+            first, count = self._mismatches.get(column.name, (Problem(line, message), 0))
+            self._mismatches[column.name] = first, count + cells.count(cell)
+        elif column.declared or not options.keep_cells:  # a merge decides by the row's own document
+            raise TransferError(f"{message}; {remedy}", line)
+        if options.parse_grace in ("autoCast", "stop"):
             return self._inference.per_cell(cell)
         return _SKIP_ROW if options.parse_grace == "skipRow" else MISSING

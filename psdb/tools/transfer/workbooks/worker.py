@@ -67,7 +67,8 @@ def _load(file: BinaryIO, options: ReadOptions) -> tuple[Any, Iterator[Row]]:
     # merge, which would clear a value, has reason to stop.
     if options.parse_grace == "autoCast" or (kind == "XLS" and not options.keep_cells):
         notes = [one for one in notes if one[2] is not None]
-    formulas = [row for row, _, note in notes if note is None and row > (options.skip_lines or 0)]
+    skip = options.skip_lines or 0
+    formulas = [row for row, _, note in notes if note is None and row > skip]
     if formulas and options.parse_grace == "stop":
         raise TransferError(
             f"{len(formulas)} formula(s) have not been calculated; recalculate and save the "
@@ -75,10 +76,9 @@ def _load(file: BinaryIO, options: ReadOptions) -> tuple[Any, Iterator[Row]]:
             formulas[0],
         )
     skipped = set(formulas if options.parse_grace == "skipRow" else ())
-    rows = (row for row in _rows(sheet, notes) if row[0] > (options.skip_lines or 0))
     description = [f"{kind} workbook", f"sheet {sheet.name!r}"]
     head = description, [(row, message) for row in errors[:1]], record
-    return head, (row for row in rows if row[0] not in skipped)
+    return head, (row for row in _rows(sheet, notes) if row[0] > skip and row[0] not in skipped)
 
 
 def _format_of(archive: zipfile.ZipFile) -> str:
@@ -103,19 +103,14 @@ def _choose_sheet(workbook: CalamineWorkbook, name: str | None) -> CalamineSheet
             names = ", ".join(map(repr, workbook.sheet_names))
             raise TransferError(f"the workbook has no sheet {name!r}; its sheets are {names}")
         return workbook.get_sheet_by_name(name)
-    tables, others = [], []
+    calamine, sizes = libraries.python_calamine, {}
+    shown = (calamine.SheetVisibleEnum.Visible, calamine.SheetTypeEnum.WorkSheet)
     for entry in workbook.sheets_metadata:
-        if (
-            entry.name != inspection.RECORD_SHEET
-            and entry.visible == libraries.python_calamine.SheetVisibleEnum.Visible
-            and entry.typ == libraries.python_calamine.SheetTypeEnum.WorkSheet
-        ):
+        if entry.name != inspection.RECORD_SHEET and (entry.visible, entry.typ) == shown:
             sheet = workbook.get_sheet_by_name(entry.name)
-            if sheet.height > 1 and sheet.width > 1:
-                tables.append(entry.name)
-            elif sheet.height:
-                others.append(entry.name)  # notes, or a table with one column
-    candidates = tables or others
+            sizes[entry.name] = min(sheet.height, sheet.width)
+    # A single row or column is notes, unless there is nothing else.
+    candidates = [one for one in sizes if sizes[one] > 1] or [one for one in sizes if sizes[one]]
     if not candidates:
         raise TransferError("the workbook has no visible sheet with data; name one with --sheet")
     if len(candidates) > 1:
