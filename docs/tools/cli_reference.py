@@ -19,7 +19,7 @@ an error.
 """
 VERBOSE: Final = ("`-v, --verbose`", "print a traceback for an error")
 SERVERS: Final = ("up", "router", "shardsvr", "configsvr")
-CLIENTS: Final = ("initiate", "status", "backup", "export", "import")
+CLIENTS: Final = ("initiate", "status", "undo", "backup", "export", "import")
 SHARED_SECTIONS: Final = {
     "Server options": SERVERS,
     "Storage options": ("up", "shardsvr", "configsvr"),

@@ -22,7 +22,7 @@ from psdb_base import optional
 if TYPE_CHECKING:
     from psdb.launch.shape import Shape
 
-_TRANSFERS: Final = ("backup", "export", "import", "restore")
+_TRANSFERS: Final = ("backup", "export", "import", "restore", "undo")
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -82,7 +82,7 @@ def _use_utf_8() -> None:
 
 def _dispatch_tool(options: argparse.Namespace) -> int:
     tools.connecting.set_client_options(options)
-    if options.command in ("backup", "journal", "repair", "restore"):
+    if options.command in ("backup", "journal", "repair", "restore", "undo"):
         return _run_recovery_tool(options)
     run = _run_data_tool if options.command in ("export", "import", "sync") else _run_admin_tool
     if getattr(options, "served_directory", None) is None or getattr(options, "dry_run", False):
@@ -201,6 +201,8 @@ def _run_recovery_tool(options: argparse.Namespace) -> int:
         return recovery.restore.restore(
             options.directory, options.dbpath, options.replayFrom, options.until, placement
         )
+    if options.command == "undo":
+        return recovery.undo.command.run(options)
     if options.command == "journal":
         listing = recovery.journal_listing
         wanted = listing.Filter(options.operation, options.namespace, options.minDocuments)

@@ -199,3 +199,11 @@ def client_arguments(options: argparse.Namespace) -> dict[str, Any]:
     if "username" in arguments and "password" not in arguments and "authMechanism" not in arguments:
         arguments["password"] = getpass.getpass(f"Password for {arguments['username']}: ")
     return arguments
+
+
+def tool_flags(arguments: dict[str, Any]) -> list[str]:
+    """Return the flags that give these `MongoClient` arguments, except the passwords."""
+    flags = [flag for flag in (*_LOGIN, *_TOOL_FILES) if "password" not in flag.lower()]
+    values = {flag: arguments.get(_DRIVER_NAMES.get(flag, flag)) for flag in flags}
+    switches = [f"--{flag}" for flag in _TOOL_SWITCHES if arguments.get(flag)]
+    return [f"--{flag}={value}" for flag, value in values.items() if value] + switches

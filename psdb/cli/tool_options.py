@@ -41,6 +41,7 @@ def add_tools(commands: Any) -> None:
     _add_status(commands)
     add_shell_flags(_add_tool(commands, "shell", "run queries and mongosh scripts"))
     _add_dashboard(commands)
+    _add_undo(commands)
     _add_backup_and_restore(commands)
     _add_repair_and_journal(commands)
     verbose = "print all warnings, and a traceback for an error"
@@ -277,6 +278,51 @@ def _add_dashboard(commands: Any) -> None:
     parser.add_argument("--supervised", action="store_true", help=argparse.SUPPRESS)
 
 
+def _add_undo(commands: Any) -> None:
+    parser = _add_tool(commands, "undo", "reverse a delete, update or drop, and keep later writes")
+    parser.add_argument(
+        "name",
+        nargs="?",
+        metavar="NAME",
+        help="the operation to reverse: its name in the list, or its time in psdb journal "
+        "(default: list the recent operations)",
+    )
+    parser.add_argument(
+        "--dbpath",
+        action="append",
+        metavar="DIR",
+        help="data directory, whose server may be running; repeat it for the servers of a cluster "
+        "(default: psdb-data)",
+    )
+    listing = parser.add_argument_group("without NAME")
+    _add_journal_filters(listing, "single updates, and transactions")
+    listing.add_argument(
+        "--last",
+        type=int,
+        metavar="N",
+        help="list this many operations, or with 0 all (default: 20)",
+    )
+    undoing = parser.add_argument_group("with NAME")
+    undoing.add_argument(
+        "-y", "--yes", action="store_true", default=None, help="do not ask for confirmation"
+    )
+    undoing.add_argument(
+        "--backup",
+        metavar="DIR",
+        help="a backup from before the operation, for documents that are older than the journal",
+    )
+    undoing.add_argument(
+        "--out",
+        metavar="DIR",
+        help="directory for the earlier versions of the documents that cannot return (default: "
+        "the current directory)",
+    )
+    undoing.add_argument(
+        "--uri", help="connection string of the directory's server (default: found automatically)"
+    )
+    add_tool_flags(parser)
+
+
 def _add_backup_and_restore(commands: Any) -> None:
     backup = _add_tool(commands, "backup", "back up a running server or a stopped server's files")
     backup.add_argument(
@@ -299,7 +345,13 @@ def _add_backup_and_restore(commands: Any) -> None:
     add_tool_flags(backup)
 
     restore = _add_tool(commands, "restore", "restore a backup into a new data directory")
-    restore.add_argument("directory", metavar="BACKUP", help="directory written by psdb backup")
+    restore.add_argument(
+        "directory",
+        nargs="?",
+        metavar="BACKUP",
+        help="directory written by psdb backup; not needed if the journal of --replayFrom reaches "
+        "back to the beginning",
+    )
     restore.add_argument(
         "--dbpath",
         metavar="DIR",
@@ -361,25 +413,29 @@ def _add_repair_and_journal(commands: Any) -> None:
     text = "data directory, which is only read; repeat it for the servers of a cluster"
     journal = _add_tool(commands, "journal", summary)
     _add_directory(journal, text, "append")
-    journal.add_argument(
+    _add_journal_filters(journal, "only transactions")
+
+
+def _add_journal_filters(parser: Any, omitted: str) -> None:
+    parser.add_argument(
         "--operation",
         action="append",
         default=[],
         choices=("delete", "drop", "dropDatabase", "dropIndexes", "renameCollection", "update"),
         help="list only this kind of operation; may be repeated",
     )
-    journal.add_argument(
+    parser.add_argument(
         "--namespace",
         action="append",
         default=[],
         metavar="DB[.COLLECTION]",
         help="list only the operations on this database or collection; may be repeated",
     )
-    journal.add_argument(
+    parser.add_argument(
         "--minDocuments",
         type=int,
         metavar="N",
-        help="omit updates and deletes of fewer documents (default: omit only transactions that "
+        help=f"omit updates and deletes of fewer documents (default: omit {omitted} that "
         "do nothing but update fewer than 10)",
     )
 

@@ -22,7 +22,7 @@ from psdb.cli.options import shape_of
 from psdb.launch import cluster_file, data_directory
 
 NAMES: Final = ("mongodb", "psdb")
-_READERS: Final = frozenset({"backup", "journal", "--dry-run"})
+_READERS: Final = frozenset({"backup", "journal", "undo", "--dry-run"})
 """The arguments that identify a tool which promises to change nothing in a data directory."""
 
 

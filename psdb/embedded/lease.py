@@ -199,6 +199,11 @@ def _acquire(directory: Path, meanwhile: Callable[[], object], words: list[str])
         time.sleep(_POLL_SECONDS)
 
 
+def is_served(directory: Path) -> bool:
+    """Return whether a server for leases is starting, running or stopping on a directory."""
+    return _locked_place(directory.absolute()) is not None
+
+
 def _locked_place(directory: Path) -> Path | None:
     """Return where a server that is starting, running or stopping has its lock, if there is one."""
     # The runtime directory is first, because a server that has one always has its endpoint there.

@@ -1,4 +1,4 @@
-"""The tools that back up, restore and repair data directories."""
+"""The tools that back up, restore and repair data directories, and undo mistakes."""
 
 from typing import TYPE_CHECKING
 
@@ -13,6 +13,7 @@ if TYPE_CHECKING:
         repair,
         restore,
         stored_addresses,
+        undo,
     )
 else:
     __getattr__ = submodule_loader(__name__)

@@ -34,6 +34,7 @@ from psdb_store.files.inventory import JOURNAL, RESTORING, Inventory, verify_fil
 from psdb_store.log.history import position_at
 from psdb_store.log.recovery import JournalContents, read_journal
 from psdb_store.log.segments import first_segment, header_line, is_membership
+from psdb_store.options import StoreOptions
 from psdb_world.ports import Disk, World
 from psdb_world.real import RealDisk
 
@@ -114,7 +115,7 @@ async def inspect_member(disk: Disk, directory: str, index: Index, name: str) ->
 
 
 def with_log(member: Inventory, lines: list[bytes]) -> Inventory:
-    """Return a member whose log after the checkpoint is shortened or extended to `lines`."""
+    """Return a member whose log after the checkpoint is shortened to `lines`."""
     if len(lines) == len(member.journal.lines):
         return member
     journal = replace(
@@ -144,18 +145,44 @@ def copy_member(
     disk: Disk, source: Inventory, world: World, target: str, progress: Progress
 ) -> None:
     """Copy a member from `disk`: the valid bytes of its data files, its manifest and its log."""
+    copy_checkpoint(disk, source, world, target, progress)
+    copy_journal(source, world, target)
+
+
+def copy_checkpoint(
+    disk: Disk, source: Inventory, world: World, target: str, progress: Progress
+) -> None:
     for file in manifests.files_of(source.manifest):
         blocks = _blocks(disk, f"{source.dbpath}/{file['path']}", file["bytes"], progress)
         write_file(world.disk, f"{target}/{file['path']}", blocks)
     manifest = own_indexes.carrying(source.manifest, source.member or {})
     write_file(world.disk, f"{target}/{manifests.NAME}", [manifests.line_of(manifest)])
-    copy_journal(source, world, target)
 
 
 def copy_journal(source: Inventory, world: World, target: str) -> None:
     """Write the log after a member's checkpoint, as one segment."""
     lines = (line + b"\n" for line in source.journal.lines)
     write_journal(world, target, source.manifest, source.entry_format, lines)
+
+
+def extend_journal(source: Inventory, later: Iterable[bytes], world: World, target: str) -> None:
+    """Write that log and later entries. A server reads a segment whole, so they fill several."""
+    lines, size_max = chain(source.journal.lines, later), StoreOptions().segment_bytes
+    position, now_ms = manifests.position_of(source.manifest), world.clock.now_ms()
+    segment = first_segment(position, now_ms, source.entry_format)
+    while True:
+        block = bytearray(header_line(segment))
+        for line in lines:
+            block += line + b"\n"
+            if len(block) >= size_max:
+                break
+        write_file(world.disk, f"{target}/{JOURNAL}/{segment.name}", [bytes(block)])
+        if len(block) < size_max:
+            return
+        previous = segment.name.removesuffix(".jsonl")
+        segment = replace(
+            first_segment(position_at(line), now_ms, segment.format), previous=previous
+        )
 
 
 def _blocks(disk: Disk, path: str, size: int, progress: Progress) -> Iterator[bytes]:

@@ -23,6 +23,7 @@ class CoordinatedChange(Struct):
 
     Attributes:
         ns: The collection or database.
+        target: The new name in a rename, whose collection it may replace.
         began, wall_ms: The times of its first entry.
         ended: The cluster time of its last entry. Its entries on the shards lie between the two.
     """
@@ -31,6 +32,7 @@ class CoordinatedChange(Struct):
     ns: str
     began: int
     wall_ms: int
+    target: str = ""
     ended: int = END_OF_TIME
 
     @property
@@ -39,7 +41,13 @@ class CoordinatedChange(Struct):
 
     def includes(self, at: int, ns: str) -> bool:
         """Return whether a shard's drop or rename at a cluster time is a part of this change."""
-        return self.began < at < self.ended and self.ns in (ns, ns.partition(".")[0])
+        is_affected = ns == self.target or self.ns in (ns, ns.partition(".")[0])
+        return self.began < at < self.ended and is_affected
+
+
+def outermost(changes: Iterable[CoordinatedChange], at: int, ns: str) -> CoordinatedChange | None:
+    """Return the change that an entry belongs to. The drop of a database includes others."""
+    return next((one for one in changes if one.includes(at, ns)), None)
 
 
 def effects_on(ns: str, lines: Iterable[bytes]) -> Iterator[tuple[bytes, Effect]]:
@@ -57,8 +65,8 @@ def coordinated_changes(lines: Iterable[bytes]) -> list[CoordinatedChange]:
     running: dict[int, CoordinatedChange] = {}
     for line, effect in effects_on(_COORDINATORS, lines):
         if effect.op == "i" and (state := effect.document) and _command(state) in CATALOG_CHANGES:
-            times = entry_times(line)
-            running[effect.rid] = CoordinatedChange(_command(state), state["_id"], *times)
+            times, target = entry_times(line), state.get("to", "")
+            running[effect.rid] = CoordinatedChange(_command(state), state["_id"], *times, target)
             changes.append(running[effect.rid])
         elif effect.op == "d" and effect.rid in running:
             running.pop(effect.rid).ended = entry_times(line)[0]

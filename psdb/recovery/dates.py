@@ -7,7 +7,8 @@ A date is accepted only if one cluster time separates all writes before it from 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from operator import itemgetter
 from typing import Final
 
@@ -16,11 +17,12 @@ from psdb.recovery.times import cluster_text, wall_text
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.history import entry_times
 
+_PINGS: Final = "config.mongos"
 _JITTER_MS: Final = 1000
 """A smaller step backward, as after a failover, casts no doubt on the entries around it."""
 
 
-def cluster_time(date_ms: int, logs: Sequence[Sequence[bytes]], start: int, end: int) -> int:
+def cluster_time(date_ms: int, logs: Sequence[Iterable[bytes]], start: int, end: int) -> int:
     """Return the first cluster time that a restore to a date excludes.
 
     Args:
@@ -36,10 +38,10 @@ def cluster_time(date_ms: int, logs: Sequence[Sequence[bytes]], start: int, end:
     for lines, rows in zip(logs, times, strict=True):
         low, high = _bounds([wall for _, wall in rows], date_ms)
         low = min(low, bisect_right(rows, certain, key=itemgetter(0)))
-        first_later = min(first_later, _first_write(lines[low:]) or end)
-        after_writes = max(after_writes, _first_write(reversed(lines[:high])) + 1)
+        first_later = min(first_later, next(_write_times(islice(lines, low, None)), end))
+        after_writes = max(after_writes, max(_write_times(islice(lines, high)), default=0) + 1)
         if high:
-            after_entries = max(after_entries, entry_times(lines[high - 1])[0] + 1)
+            after_entries = max(after_entries, rows[high - 1][0] + 1)
     if first_later < min(after_writes, end):
         raise DirectoryError(
             f"{wall_text(date_ms)} selects no exact state, because the servers' clocks contradict "
@@ -84,9 +86,9 @@ def _bounds(walls: list[int], date_ms: int) -> tuple[int, int]:
     return low, high
 
 
-def _first_write(lines: Iterable[bytes]) -> int:
-    """Return the time of the first entry that is more than a no-op or a router's ping, or 0."""
+def _write_times(lines: Iterable[bytes]) -> Iterator[int]:
+    """Yield the time of each entry that is more than a no-op or a router's ping."""
     for line in lines:
-        if any(effect.ns != "config.mongos" for effect in LogEntry.parse(line).effects):
-            return entry_times(line)[0]
-    return 0
+        is_certain = b'"effects":[]' not in line and b'"ns":"%b"' % _PINGS.encode() not in line
+        if is_certain or any(effect.ns != _PINGS for effect in LogEntry.parse(line).effects):
+            yield entry_times(line)[0]

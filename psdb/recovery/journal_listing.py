@@ -17,15 +17,15 @@ rows are labeled as approximate.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from itertools import takewhile
-from typing import Final
+from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct, field
 
 from psdb.cli.messages import print_error, print_line
 from psdb.recovery import catalog_log
-from psdb.recovery.catalog_log import CATALOG_CHANGES, CoordinatedChange
+from psdb.recovery.catalog_log import CATALOG_CHANGES, CoordinatedChange, outermost
 from psdb.recovery.journals import Source, oldest_first, sources_in
 from psdb.recovery.orphans import Orphans, may_concern_orphans
 from psdb.recovery.times import cluster_text, wall_text
@@ -43,11 +43,43 @@ from psdb_store.log.segments import (
     is_catalog,
 )
 
-_AUTOMATIC: Final = ("capped", "migration", "rangeDeletion", "ttl")
+AUTOMATIC: Final = ("capped", "migration", "rangeDeletion", "ttl")
+"""The origins of the effects that no client has asked for."""
 _RECORD_CHANGES: Final = {"d": "delete", "u": "update"}
 _SAME_COMMAND_MS: Final = 1000
 _BULK_UPDATES_MIN: Final = 10
 """A transaction with fewer updates is an application's routine work, such as a transfer."""
+
+
+class Command(NamedTuple):
+    """What the entries of one command have in common.
+
+    Attributes:
+        mark: The value of `command`, a session's UUID, or the start of a coordinated change.
+        scope: Tells commands with one mark apart: by their log, or by their number in a session.
+    """
+
+    kind: Literal["coordinated", "local", "routed", "session"]
+    mark: bytes
+    scope: str = ""
+
+    @classmethod
+    def of_change(cls, change: CoordinatedChange) -> Command:
+        return cls("coordinated", commands.local_name(change.began))
+
+    @classmethod
+    def of_entry(cls, entry: LogEntry, log: MemberLog) -> Command:
+        if entry.lsid is not None:  # which also covers the retries of a write
+            lsid = entry.body["lsid"]
+            uuid = lsid if type(lsid) is str else lsid["id"]
+            return cls("session", uuid.encode(), f"{lsid}/{entry.txn_number}")
+        name = command_name(entry.line)
+        return cls("local", name, log.name) if commands.is_local(name) else cls("routed", name)
+
+
+def command_name(line: bytes) -> bytes:
+    """Return the value of `command` in an entry, or the one that would continue the entry."""
+    return commands.command_of(line) or commands.local_name(entry_times(line)[0])
 
 
 class Operation(Struct):
@@ -58,6 +90,7 @@ class Operation(Struct):
         changes: The number of documents that it affected, by kind of change and namespace.
     """
 
+    command: Command
     at: int
     wall_ms: int
     changes: Counter[tuple[str, str]] = field(default_factory=Counter)
@@ -77,6 +110,14 @@ class Operation(Struct):
     @property
     def documents(self) -> int:
         return self.changes.total()
+
+    @property
+    def namespace_text(self) -> str:
+        return ",".join(map(printable, self.namespaces))
+
+
+def printable(ns: str) -> str:
+    return ns if ns.isprintable() else ascii(ns)
 
 
 class Filter(Struct, frozen=True):
@@ -114,7 +155,7 @@ def list_operations(directories: Sequence[str], wanted: Filter) -> int:
     matching = list(filter(wanted.matches, operations_in(logs)))
     operations = list(filter(wanted.is_large, matching))
     for one in operations:
-        names = ",".join(ns if ns.isprintable() else ascii(ns) for ns in one.namespaces)
+        names = one.namespace_text
         print_line(
             f"{cluster_text(one.at):<18}{wall_text(one.wall_ms):<26}{one.name:<18}"
             f"{one.documents or '':>9}  {names}{'  (approximate)' if one.is_approximate else ''}"
@@ -126,11 +167,16 @@ def list_operations(directories: Sequence[str], wanted: Filter) -> int:
             "Approximate rows come from entries that do not record their command. Such a row may "
             "be several commands, or a part of one."
         )
+    return report_reach(logs, "psdb journal")
+
+
+def report_reach(logs: Sequence[MemberLog], program: str) -> int:
+    """Print how far back the logs reach, and their gaps. Return the exit code of a listing."""
     if since := max((log.first_ms for log in logs), default=0):
         print_line(f"The journal reaches back to {wall_text(since)}.")
     gaps = [log.gap for log in logs if log.gap]
     for gap in gaps:
-        print_error(f"later operations are not listed: {gap}", "psdb journal")
+        print_error(f"later operations are not listed: {gap}", program)
     return 1 if gaps else 0
 
 
@@ -139,20 +185,31 @@ class MemberLog:
 
     Args:
         earlier: The log of another member, which supplies the entries that this one has trimmed.
-        starts: The positions at which other members' logs begin.
+        starts: The positions at which other members' logs begin, or backups end.
 
     Attributes:
+        name: That of its replica set, or else the id of its server.
+        start: The position before its first entry.
+        first_at, first_ms: The times of that entry.
         continued: The names of the commands that have more than one entry.
         changes: The drops and renames that it coordinates, if it is a config server.
         reached: Those of `starts` that this log passes through.
         gap: The reason why it cannot be read to its end.
     """
 
-    def __init__(self, source: Source, earlier: MemberLog | None, starts: list[Position]) -> None:
-        self.source, self._earlier = source, earlier
+    def __init__(
+        self,
+        source: Source,
+        earlier: MemberLog | None,
+        starts: list[Position],
+        on_read: Callable[[int], None],
+    ) -> None:
+        self.source, self._earlier, self._on_read = source, earlier, on_read
+        self.name = source.set_name or source.member_id or source.path
+        self.start: Position = earlier.start if earlier else source.start or START
         self.reached: list[Position] = []
         self.continued: set[bytes] = set()
-        self.first_ms, self.gap = 0, ""
+        self.first_at, self.first_ms, self.gap = 0, 0, ""
         self.end: Position = START
         self.size = 0
         self.changes = catalog_log.coordinated_changes(self._survey({one.index for one in starts}))
@@ -160,7 +217,8 @@ class MemberLog:
     def _survey(self, starts: set[int]) -> Iterator[bytes]:
         line = b""
         for line in self.lines():
-            self.first_ms = self.first_ms or entry_times(line)[1]
+            if not self.size:
+                self.first_at, self.first_ms = entry_times(line)
             self.size += 1
             if entry_index(line) in starts:
                 self.reached.append(history.position_at(line))
@@ -174,19 +232,31 @@ class MemberLog:
         if self._earlier and start:
             yield from takewhile(lambda one: entry_index(one) <= start.index, self._earlier.lines())
         try:
-            yield from history.entries_after(self.source.disk, self.source.path, start)
+            yield from history.entries_after(
+                self.source.disk, self.source.path, start, self._on_read
+            )
         except StorageDamagedError as error:
             self.gap = error.message
 
 
-def latest_logs(sources: Iterable[Source]) -> list[MemberLog]:
-    """Return one log of each replica set: the most recent, which has no rolled-back entries."""
+def latest_logs(
+    sources: Iterable[Source],
+    positions: Iterable[Position] = (),
+    on_read: Callable[[int], None] = lambda _: None,
+) -> list[MemberLog]:
+    """Return one log of each replica set: the most recent, which has no rolled-back entries.
+
+    Args:
+        positions: Each log notes which of these it has `reached`.
+        on_read: Receives the size of each segment that a log reads, now or later.
+    """
     sets: dict[str | Source, list[MemberLog]] = {}
     starts = {source: source.start or START for source in oldest_first(sources)}
+    wanted = [*starts.values(), *positions]
     for source, start in starts.items():
         logs = sets.setdefault(source.set_name or source, [])
         earlier = next((log for log in logs if start in log.reached), None)
-        logs.append(MemberLog(source, earlier, list(starts.values())))
+        logs.append(MemberLog(source, earlier, wanted, on_read))
     return [
         max(logs, key=lambda log: (not log.gap, log.end.term, log.end.index, log.size))
         for logs in sets.values()
@@ -194,29 +264,32 @@ def latest_logs(sources: Iterable[Source]) -> list[MemberLog]:
 
 
 def operations_in(logs: Sequence[MemberLog]) -> list[Operation]:
-    """Return the destructive commands in the logs of a deployment, oldest first."""
+    """Return the destructive commands of a deployment but its single updates, oldest first."""
+    found = operations_among(logs, _may_be_listed)
+    return [one for one in found if one.name != "update" or one.documents > 1]
+
+
+def operations_among(
+    logs: Sequence[MemberLog], selects: Callable[[bytes, MemberLog], bool]
+) -> list[Operation]:
+    """Return the destructive commands that the selected entries show, oldest first."""
     listing = _Listing([change for log in logs for change in log.changes])
     for log in logs:
         for line in log.lines():
-            name = commands.command_of(line) or commands.local_name(entry_times(line)[0])
-            if _may_be_listed(line, is_continued=name in log.continued):
-                listing.add(
-                    LogEntry.parse(line), (log, name) if commands.is_local(name) else name, log
-                )
+            if selects(line, log):
+                listing.add(LogEntry.parse(line), log)
     listing.omit_orphans()
-    found = [
-        one for one in listing.operations.values() if one.name != "update" or one.documents > 1
-    ]
-    return sorted(found, key=lambda one: one.at)
+    return sorted(listing.operations.values(), key=lambda one: one.at)
 
 
-def _may_be_listed(line: bytes, *, is_continued: bool) -> bool:
+def _may_be_listed(line: bytes, log: MemberLog) -> bool:
     """Return False for most entries that are not destructive, without parsing them."""
     if may_concern_orphans(line):
         return True
     updates = line.count(b'{"op":"u"')
     if updates == 1:  # it counts only as a part of something larger
         is_old = entry_format(line) < WITH_COMMANDS
+        is_continued = command_name(line) in log.continued
         return is_continued or is_old or b'{"op":"d"' in line or b'"commitTime"' in line
     return updates > 1 or b'{"op":"d"' in line or is_catalog(line)
 
@@ -225,30 +298,26 @@ class _Listing:
     """Adds up the entries of each command."""
 
     def __init__(self, coordinated: list[CoordinatedChange]) -> None:
-        self.operations: dict[Hashable, Operation] = {}
+        self.operations: dict[Command, Operation] = {}
         self._coordinated = coordinated
-        self._recent: dict[Hashable, tuple[int, Hashable]] = {}
+        self._recent: dict[Hashable, tuple[int, Command]] = {}
         self._orphans = Orphans()
         self._drops: dict[bytes, tuple[Operation, str]] = {}
         for change in coordinated:
             if not change.may_fail:
-                self._note(self._outermost(change.began + 1, change.ns) or change)
-
-    def _outermost(self, at: int, ns: str) -> CoordinatedChange | None:
-        """Return the change that an entry belongs to. The drop of a database includes others."""
-        return next((one for one in self._coordinated if one.includes(at, ns)), None)
+                self._note(outermost(coordinated, change.began + 1, change.ns) or change)
 
     def _note(self, change: CoordinatedChange) -> Operation:
-        operation = Operation(change.began, change.wall_ms)
+        operation = Operation(Command.of_change(change), change.began, change.wall_ms)
         if not change.may_fail:
             operation.changes[change.name, change.ns] = 0
-        return self.operations.setdefault(("coordinated", change.began), operation)
+        return self.operations.setdefault(operation.command, operation)
 
-    def add(self, entry: LogEntry, command: Hashable, log: MemberLog) -> None:
+    def add(self, entry: LogEntry, log: MemberLog) -> None:
         at, effects = entry.span.first, entry.effects
         changes: Counter[tuple[str, str]] = Counter()
         for effect in effects if entry.kind != "prepare" else ():
-            coordinated = self._outermost(at, effect.ns) if effect.op == "c" else None
+            coordinated = outermost(self._coordinated, at, effect.ns) if effect.op == "c" else None
             self._orphans.add(log, effect, is_coordinated=coordinated is not None)
             if (found := _change_of(effect)) is None:
                 continue
@@ -258,15 +327,14 @@ class _Listing:
                 self._note(coordinated).changes[name, ns] += count
                 if name == "drop":
                     self._drops[bytes(effect.uuid)] = self._note(coordinated), ns
-            elif effect.by not in _AUTOMATIC:
+            elif effect.by not in AUTOMATIC:
                 changes[name, ns] += count
         if not changes:
             return
-        if entry.lsid is not None:  # which also covers the retries of a write
-            command = entry.lsid, entry.txn_number
-        elif entry.format < WITH_COMMANDS:
+        command = Command.of_entry(entry, log)
+        if entry.lsid is None and entry.format < WITH_COMMANDS:
             command = self._guess_command(entry, command, log, changes)
-        operation = self.operations.setdefault(command, Operation(at, entry.wall))
+        operation = self.operations.setdefault(command, Operation(command, at, entry.wall))
         operation.at, operation.wall_ms = min(operation.at, at), min(operation.wall_ms, entry.wall)
         operation.changes.update(changes)
         operation.is_transaction |= effects[0].by == "commitTransaction" or entry.kind == "commit"
@@ -278,11 +346,11 @@ class _Listing:
             operation.changes["drop", ns] -= self._orphans.count(uuid)
 
     def _guess_command(
-        self, entry: LogEntry, command: Hashable, log: MemberLog, changes: Iterable[Hashable]
-    ) -> Hashable:
+        self, entry: LogEntry, command: Command, log: MemberLog, changes: Iterable[Hashable]
+    ) -> Command:
         """Take an entry as continuing the last of its kind, if that was a moment ago."""
         kind = log, *changes
-        last_ms, last = self._recent.get(kind, (0, None))
+        last_ms, last = self._recent.get(kind, (0, command))
         if entry.kind == "write" and entry.wall - last_ms < _SAME_COMMAND_MS:
             command = last
         self._recent[kind] = entry.wall, command

@@ -10,13 +10,15 @@ proves that the two have the same history up to there.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from itertools import islice, takewhile
 from pathlib import Path
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from psdb.launch import data_directory
+from psdb.launch.data_directory import DirectoryError
 from psdb_base.documents.values import Document
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_store.errors import StorageDamagedError
@@ -46,13 +48,24 @@ class Source(Struct, frozen=True):
     @property
     def set_name(self) -> str | None:
         """The name of its replica set, if that is known."""
+        return (self.membership or {}).get("_id")
+
+    @property
+    def is_config_server(self) -> bool:
+        if self.shares_clock:
+            return Path(self.path).name == data_directory.CONFIG
+        return bool((self.membership or {}).get("configsvr"))
+
+    @property
+    def membership(self) -> Document | None:
+        """A recent configuration of its replica set, if one is known."""
         with suppress(StorageDamagedError, FileNotFoundError):
             manifest = manifests.read_manifest(self.disk, self.path)
             if found := manifests.membership_of(manifest):
-                return str(found[1]["_id"])
+                return found[1]
             lines = history.entries_after(self.disk, self.path, manifests.position_of(manifest))
             if line := next(filter(is_membership, lines), None):
-                return str(membership_in(line)[1]["_id"])
+                return membership_in(line)[1]
         return None
 
     @property
@@ -90,18 +103,78 @@ def oldest_first(sources: Iterable[Source]) -> list[Source]:
     return sorted(sources, key=lambda source: (source.start or START).index)
 
 
+class Entries:
+    """Consecutive entries of a log, which each iteration reads from its files again.
+
+    A journal can exceed the memory, so only a summary of one pass stays here.
+
+    Args:
+        base: The position that the entries follow.
+        read: Returns the entries. Those that a running server appends later are ignored.
+
+    Attributes:
+        last: The last entry; empty if there is none.
+        memberships: The entries with a replica set configuration.
+        gap: The reason why the log cannot be read beyond `last`, if it does not end there.
+    """
+
+    def __init__(self, base: Position, read: Callable[[], Iterable[bytes]] = tuple) -> None:
+        self._base, self._read = base, read
+        self.last, self.gap = b"", ""
+        self.memberships: list[bytes] = []
+        try:
+            for self.last in read():
+                if is_membership(self.last):
+                    self.memberships.append(self.last)
+        except (StorageDamagedError, FileNotFoundError) as error:
+            self.gap = _reason(error)
+        self.end = history.position_at(self.last) if self.last else base
+
+    def __len__(self) -> int:
+        return self.end.index - self._base.index
+
+    def __iter__(self) -> Iterator[bytes]:
+        """Raises DirectoryError if a running server has trimmed or rolled back the entries."""
+        line, reason = b"", "its last entries were rolled back"
+        try:
+            for line in islice(self._read(), len(self)):
+                yield line
+        except (StorageDamagedError, FileNotFoundError) as error:
+            reason = _reason(error)
+        if line != self.last:  # the hash chain vouches for the others
+            raise DirectoryError(f"the journal changed while it was read: {reason}")
+
+    def first(self, count: int) -> Entries:
+        return self if count >= len(self) else Entries(self._base, lambda: islice(self, count))
+
+    def before(self, at: int) -> Entries:
+        """Return the entries before a cluster time."""
+        if not self.last or history.entry_times(self.last)[0] < at:
+            return self
+        return Entries(
+            self._base, lambda: takewhile(lambda line: history.entry_times(line)[0] < at, self)
+        )
+
+
+def _reason(error: StorageDamagedError | FileNotFoundError) -> str:
+    if isinstance(error, FileNotFoundError):
+        return f"{error.filename} was removed meanwhile"
+    return error.message
+
+
 class Tail(Struct):
     """The entries of one member's log after a position.
 
     Attributes:
         committed: The number of `lines` that the member knows to be committed.
-        gap: The reason why the log cannot be read beyond `lines`, if it does not end there.
     """
 
-    end: Position
-    lines: list[bytes] = field(default_factory=list)
+    lines: Entries
     committed: int = 0
-    gap: str = ""
+
+    @property
+    def gap(self) -> str:
+        return self.lines.gap
 
     @property
     def continues(self) -> bool:
@@ -109,21 +182,19 @@ class Tail(Struct):
         return bool(self.lines) or not self.gap
 
 
-def read_tail(source: Source, base: Position, known: Sequence[bytes] = ()) -> Tail:
+def read_tail(source: Source, base: Position, known: Entries) -> Tail:
     """Read a log after `base`, of which other members have supplied the `known` entries."""
-    tail, start = Tail(base, list(known)), history.position_at(known[-1]) if known else base
-    try:
-        # First, because a running member may replace the entries beyond its commit index.
+    commit = 0
+
+    def read() -> Iterator[bytes]:
+        yield from known
+        yield from history.entries_after(source.disk, source.path, known.end)
+
+    # First, because a running member may replace the entries beyond its commit index.
+    with suppress(StorageDamagedError, FileNotFoundError):  # it then proves nothing
         commit = history.recorded_commit(source.disk, source.path)
-        tail.lines.extend(history.entries_after(source.disk, source.path, start))
-    except StorageDamagedError as error:
-        tail.gap = error.message
-    except FileNotFoundError as error:
-        tail.gap = f"{error.filename} was removed meanwhile"
-    if tail.lines:
-        tail.end = history.position_at(tail.lines[-1])
-        tail.committed = min(len(tail.lines), max(0, commit - base.index))
-    return tail
+    lines = Entries(base, read)
+    return Tail(lines, min(len(lines), max(0, commit - base.index)))
 
 
 class SetLog:
@@ -144,19 +215,19 @@ class SetLog:
         self.gaps: list[str] = []
         self._config = config
         self._whole: set[str | None] = set()
-        self._latest = self._surest = Tail(base)
+        self._latest = self._surest = Tail(Entries(base))
 
     def read(self, source: Source) -> Tail:
         """Return a member's tail, with the entries that it has trimmed if another has them."""
         start = source.start or self.base
         count = start.index - self.base.index
         for lines in (self._latest.lines, self._surest.lines):
-            if 0 < count <= len(lines) and history.position_at(lines[count - 1]) == start:
-                return read_tail(source, self.base, lines[:count])
-        return read_tail(source, self.base)
+            if 0 < count <= len(lines) and (known := lines.first(count)).end == start:
+                return read_tail(source, self.base, known)
+        return read_tail(source, self.base, Entries(self.base))
 
     def add(self, source: Source, tail: Tail) -> None:
-        """Take account of a member. Only the two tails that can matter stay in memory."""
+        """Take account of a member."""
         self.sources.append(source)
         if tail.committed > self._surest.committed:
             self._surest = tail
@@ -164,24 +235,25 @@ class SetLog:
             self.gaps.append(tail.gap)
             return
         self._whole.add(source.member_id)
-        if (tail.end.term, tail.end.index) > (self._latest.end.term, self._latest.end.index):
+        end, latest = tail.lines.end, self.latest.end
+        if (end.term, end.index) > (latest.term, latest.index):
             self._latest = tail
 
     @property
-    def latest(self) -> list[bytes]:
+    def latest(self) -> Entries:
         """The most recent of the logs that have no gap, whether it is committed or not."""
         return self._latest.lines
 
     @property
     def is_complete(self) -> bool:
         """Whether `latest` has every committed entry."""
-        line = next(filter(is_membership, reversed(self.latest)), None)
+        line = next(reversed(self.latest.memberships), None)
         config = self._config if line is None else membership_in(line)[1]
         if config is None or len(config["members"]) == 1:
             return bool(self._whole)
         voters = ReplSetConfig.parse(config).voters
         return 2 * sum(voter.member_id in self._whole for voter in voters) >= len(voters)
 
-    def proven(self) -> list[bytes]:
+    def proven(self) -> Entries:
         """Return the entries that a restore may use."""
-        return self.latest if self.is_complete else self._surest.lines[: self._surest.committed]
+        return self.latest if self.is_complete else self._surest.lines.first(self._surest.committed)

@@ -11,16 +11,16 @@ no further committed entry before it (see `journals`).
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import takewhile
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from psdb.launch.data_directory import CONFIG, DirectoryError
 from psdb.recovery import catalog_log, dates
-from psdb.recovery.backup_files import with_log
+from psdb.recovery.backup_files import SINGLE
 from psdb.recovery.catalog_log import END_OF_TIME, CoordinatedChange
-from psdb.recovery.journals import SetLog, Source, oldest_first
+from psdb.recovery.journals import Entries, SetLog, Source, oldest_first
 from psdb.recovery.times import Limit, cluster_text, wall_text
 from psdb_shardsvr.core.shard_identity import VERSION_COLLECTION
 from psdb_store.files import manifest as manifests
@@ -32,11 +32,28 @@ from psdb_store.log.segments import START, WITH_CAUSAL_TIMES, is_catalog
 from psdb_store.log.spans import span_of
 
 _EMPTY: Final = Inventory("", None, manifests.empty(), True, JournalContents(START, START))
-"""What a backup holds of a shard that was added after it."""
+"""The state before the first entry: of a shard that is newer than the backup, or without one."""
 
 
 class NotYetProvenError(DirectoryError):
     """The log of a running replica set has not passed the limit, but will soon."""
+
+
+class Rolled(Struct):
+    """A member of a backup, and the entries that continue its log."""
+
+    backup: Inventory
+    later: Entries
+
+    @property
+    def summary(self) -> Inventory:
+        """The member as of the last of those entries. It does not hold their lines."""
+        if not self.later:
+            return self.backup
+        log = self.backup.journal
+        landmarks = [*log.landmarks, *self.later.memberships]  # a restore needs no terms
+        log = replace(log, landmarks=landmarks, last_line=self.later.last, end=self.later.end)
+        return replace(self.backup, journal=log)
 
 
 class _Set(Struct):
@@ -45,16 +62,30 @@ class _Set(Struct):
     name: str
     backup: Inventory
     log: SetLog
-    lines: list[bytes]
+    lines: Entries
 
     @property
     def last_times(self) -> tuple[int, int]:
-        return entry_times(self.lines[-1]) if self.lines else self.backup.last_times
+        return entry_times(self.lines.last) if self.lines else self.backup.last_times
 
-    def before(self, cut: int) -> Inventory:
+    def before(self, cut: int) -> Rolled:
         """Return the backup with the entries before a cluster time."""
-        lines = takewhile(lambda line: entry_times(line)[0] < cut, self.lines)
-        return with_log(self.backup, [*self.backup.journal.lines, *lines])
+        return Rolled(self.backup, self.lines.before(cut))
+
+
+def empty_backup(sources: Sequence[Source]) -> dict[str, Inventory]:
+    """Return the members of the backup that a deployment would have had before its first entry.
+
+    A cluster then had only its config server, whose log shows the shards that were added.
+    """
+    if any(source.is_config_server for source in sources):
+        return {CONFIG: _EMPTY}
+    if len({source.set_name or source for source in sources}) > 1:
+        raise DirectoryError(
+            "these directories are not of one replica set; for a cluster, add a --replayFrom for "
+            "the config servers"
+        )
+    return {SINGLE: _EMPTY}
 
 
 def roll_forward(
@@ -63,7 +94,7 @@ def roll_forward(
     until: Limit | None,
     now_ms: int,
     report: Callable[[str], None],
-) -> dict[str, Inventory]:
+) -> dict[str, Rolled]:
     """Return the members of a backup, with the entries of `sources` up to a limit appended.
 
     Args:
@@ -75,12 +106,16 @@ def roll_forward(
         raise _too_early(until)
     cut, sets = _cut(members, sources, until, now_ms)
     rolled = {one.name: one.before(cut) for one in sets}
+    if any(
+        one.backup is _EMPTY and not one.later for name, one in rolled.items() if name in members
+    ):
+        raise DirectoryError(f"the journal has no entry before {until or 'its end'}")
     # A log that was read first may lack the cause of an entry in one that was read later.
-    while len(members) > 1 and any(source.is_running for source in sources):
-        earlier = {name: one.journal.end for name, one in rolled.items()}
+    while max(len(members), len(sets)) > 1 and any(source.is_running for source in sources):
+        earlier = {name: one.later.end for name, one in rolled.items()}
         cut, sets = _cut(members, sources, until, now_ms)
         rolled = {one.name: one.before(cut) for one in sets}
-        if earlier == {name: one.journal.end for name, one in rolled.items()}:
+        if earlier == {name: one.later.end for name, one in rolled.items()}:
             break
     if len(rolled) > 1 and cut < END_OF_TIME and not all(one.shares_clock for one in sources):
         _check_causal(rolled)
@@ -89,9 +124,9 @@ def roll_forward(
             f"{until} is a step of {change.name} on {change.ns}, which had begun at "
             f"{cluster_text(change.began)}; stopping before that"
         )
-    count = sum(rolled[one.name].journal.end.index - one.backup.journal.end.index for one in sets)
+    count = sum(len(one.later) for one in rolled.values())
     where = "to the end of the journal" if cut == END_OF_TIME else f"until {cluster_text(cut)}"
-    last = max(one.last_times[1] for one in rolled.values())
+    last = max(one.summary.last_times[1] for one in rolled.values())
     report(f"replaying {count} entries {where}; the last is from {wall_text(last)}")
     for one in sets if len(sets) > 1 and until is not None else ():
         if one.last_times[0] + 1 < cut:
@@ -118,6 +153,8 @@ def _read_sets(members: dict[str, Inventory], sources: Sequence[Source]) -> dict
         log = SetLog(backup.journal.end, backup.membership)
         set_name = backup.membership["_id"] if backup.membership and len(members) > 1 else None
         for number, source in list(unused.items()):
+            if backup is _EMPTY and name == CONFIG and not source.is_config_server:
+                continue  # every log continues the empty state
             if set_name is None or source.set_name in (None, set_name):
                 tail = log.read(source)
                 if tail.continues:
@@ -232,6 +269,11 @@ def _named_change(sets: dict[str, _Set], until: Limit) -> CoordinatedChange | No
 
 
 def _unproven(one: _Set, before: str) -> DirectoryError:
+    if one.log.gaps and one.backup is _EMPTY and one.name in (CONFIG, SINGLE):
+        return DirectoryError(
+            f"the journal does not reach back to the beginning without a gap: {one.log.gaps[0]}. "
+            "Name a BACKUP to start from"
+        )
     if one.log.gaps:
         return DirectoryError(
             f"the journal of {one.name} does not continue the backup without a gap: "
@@ -251,9 +293,9 @@ def _unproven(one: _Set, before: str) -> DirectoryError:
     )
 
 
-def _check_causal(rolled: dict[str, Inventory]) -> None:
+def _check_causal(rolled: dict[str, Rolled]) -> None:
     for name, member in rolled.items():
-        if member.entry_format < WITH_CAUSAL_TIMES:
+        if member.summary.entry_format < WITH_CAUSAL_TIMES:
             raise DirectoryError(
                 f"at that time {name} still logged in the format of version 0.3.0 or earlier, so "
                 "the cluster cannot be restored to one consistent time. Choose a time after the "

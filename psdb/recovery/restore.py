@@ -1,6 +1,7 @@
 """`psdb restore`: a new data directory from a backup, optionally rolled forward to a later time.
 
 1. The backup is verified, and `replay` extends its logs. A refusal here has written nothing.
+   Without a backup, the logs are replayed from their first entries.
 2. Each member is copied and opened, which applies its log. `new_cluster` then changes its identity.
 3. Its log is restarted, and the configuration of its replica set is left for it to initiate.
 
@@ -25,7 +26,7 @@ from psdb.launch.data_directory import CONFIG, DISK, DirectoryError
 from psdb.launch.key_file import write_key
 from psdb.launch.shape import Shape
 from psdb.recovery import backup_files, replay, restored_layout, start_commands
-from psdb.recovery.journals import Source, sources_in
+from psdb.recovery.journals import Entries, Source, sources_in
 from psdb.recovery.new_cluster import NewCluster, Placement
 from psdb.recovery.new_config import seed_of
 from psdb.recovery.start_commands import RestoredMember
@@ -50,7 +51,7 @@ _IDLE_SECONDS_MAX: Final = 25
 
 
 def restore(
-    directory: str,
+    directory: str | None,
     dbpath: str,
     replay_from: Sequence[str],
     until: Limit | None,
@@ -60,7 +61,10 @@ def restore(
     target, world = Path(dbpath).absolute(), real_world()
     if until is not None and not replay_from:
         raise ValueError("--until needs --replayFrom, the data directory whose journal is replayed")
-    for other in (directory, *replay_from):
+    inputs = [*([] if directory is None else [directory]), *replay_from]
+    if not inputs:
+        raise ValueError("name a BACKUP, or with --replayFrom a data directory, or both")
+    for other in inputs:
         if Path(other).resolve().is_relative_to(target.resolve()):
             raise DirectoryError(f"{other} is inside {target}; restore into another directory")
     work = Restore(world, DISK, directory, print_line)
@@ -78,13 +82,13 @@ def restore(
         backup_files.clear(world.disk, str(target))  # what an interrupted restore has left
         try:
             restored = asyncio.run(work.write(str(target)))
-        except DirectoryError:  # the request does not fit the restored catalog
+        except DirectoryError:  # the request does not fit the catalog, or a journal has changed
             backup_files.clear(world.disk, str(target))
             (target / RESTORING).unlink()
             raise
         configs = {Path(one.dbpath): one.config for one in restored.values()}
         shape = restored_layout.write(target, configs)
-        is_secured = any(secured_directory.marks(Path(one)) for one in (directory, *replay_from))
+        is_secured = any(secured_directory.marks(Path(one)) for one in inputs)
         for marked in (target, *configs) if is_secured else ():
             secured_mark.write(world.disk, str(marked))
         commands = _start_commands(target, restored, shape, placement, is_secured=is_secured)
@@ -126,7 +130,7 @@ class Restore:
     """One restore: `prepare` and `place` only read, and `write` creates the members in `world`.
 
     Args:
-        disk: The disk that has the backup in `directory`.
+        disk: The disk that has the backup in `directory`, if there is one.
         report: Prints a line for the operator.
 
     Attributes:
@@ -134,31 +138,37 @@ class Restore:
     """
 
     def __init__(
-        self, world: World, disk: Disk, directory: str, report: Callable[[str], None]
+        self, world: World, disk: Disk, directory: str | None, report: Callable[[str], None]
     ) -> None:
         self._world = world
         self._disk = disk
         self._directory = directory
         self._report = report
         self.members: dict[str, Inventory] = {}
+        self._later: dict[str, Entries] = {}
         self._is_cluster = self._is_sharded = self._has_member_names = self._initiates = False
         self._cluster: NewCluster
 
     async def prepare(self, sources: Sequence[Source], until: Limit | None) -> None:
         """Verify the backup, and continue its logs with those of `sources`."""
-        index = backup_files.read_index(self._directory, self._disk)
-        inspect = partial(backup_files.inspect_member, self._disk, self._directory, index)
-        stored = {name: await inspect(name) for name in index.members}
+        if self._directory is None:
+            stored = replay.empty_backup(sources)
+        else:
+            index = backup_files.read_index(self._directory, self._disk)
+            inspect = partial(backup_files.inspect_member, self._disk, self._directory, index)
+            stored = {name: await inspect(name) for name in index.members}
         self.members = latest_members(stored)
         self._is_cluster = list(stored) != [backup_files.SINGLE]
         self._has_member_names = _has_member_names(stored)
         self._is_sharded = CONFIG in self.members
         if sources:
-            self.members = await self._roll_forward(self.members, sources, until)
+            rolled = await self._roll_forward(self.members, sources, until)
+            self.members = {name: one.summary for name, one in rolled.items()}
+            self._later = {name: one.later for name, one in rolled.items()}
 
     async def _roll_forward(
         self, members: dict[str, Inventory], sources: Sequence[Source], until: Limit | None
-    ) -> dict[str, Inventory]:
+    ) -> dict[str, replay.Rolled]:
         clock = self._world.clock
         deadline = clock.monotonic() + _IDLE_SECONDS_MAX
         while True:
@@ -188,7 +198,8 @@ class Restore:
             subdirectory = f"{name}-{seed}" if self._has_member_names else name  # as in `psdb up`
             dbpath = f"{target}/{subdirectory}" if self._is_cluster else target
             with Progress(_TITLE, backup_files.data_bytes([member.manifest])) as progress:
-                backup_files.copy_member(self._disk, member, self._world, dbpath, progress)
+                backup_files.copy_checkpoint(self._disk, member, self._world, dbpath, progress)
+            backup_files.extend_journal(member, self._later.get(name, ()), self._world, dbpath)
             documents = await self._apply_log(name, dbpath)
             self._restart_log(dbpath)
             if config is not None and self._initiates:

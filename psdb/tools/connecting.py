@@ -23,6 +23,11 @@ def set_client_options(options: argparse.Namespace) -> None:
     _arguments.set(from_uri | client_arguments(options))
 
 
+def add_client_options(from_uri: Document) -> None:
+    """Also give later clients the login and the TLS options of a connection string."""
+    _arguments.set(from_uri | arguments())
+
+
 def arguments() -> Document:
     """Return the `MongoClient` keyword arguments for authentication and TLS."""
     return _arguments.get()

@@ -28,7 +28,7 @@ def serving(options: argparse.Namespace) -> Iterator[None]:
     if arguments() or (not has_seeds and any(getattr(options, one, 0) for one in _ADDRESS_FLAGS)):
         raise DirectoryError("--dbpath replaces the address, the login and TLS; omit those options")
     path, command = Path(options.served_directory), options.command
-    must_write = command == "import" or getattr(options, "allowWrites", False)
+    must_write = command in ("import", "undo") or getattr(options, "allowWrites", False)
     flags = [TOOL] if command in ("import", "shell") else [TOOL, EXISTING]
     held = lease.acquire(path, flags=[*flags, READ_ONLY] if command == "export" else flags)
     try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -66,9 +66,12 @@ def recorded_commit(disk: Disk, dbpath: str) -> int:
     return commit
 
 
-def entries_after(disk: Disk, dbpath: str, base: Position | None) -> Iterator[bytes]:
+def entries_after(
+    disk: Disk, dbpath: str, base: Position | None, on_read: Callable[[int], None] = lambda _: None
+) -> Iterator[bytes]:
     """Yield the entries that follow a position, or with None all that are retained.
 
+    `on_read` receives the size of each segment.
     Raises StorageDamagedError on reaching a gap, or if the log does not pass through `base`.
     """
     recorded = recorded_end(disk, dbpath)  # first, because a running server keeps raising it
@@ -83,6 +86,7 @@ def entries_after(disk: Disk, dbpath: str, base: Position | None) -> Iterator[by
     for name in names:
         path = f"{directory}/{name}"
         data = disk.read(path)
+        on_read(len(data))
         segment = parse_header(path, data[: data.find(b"\n")])
         if segment is None:
             if name == names[-1] and scan is not None:

@@ -127,6 +127,11 @@ def _updated(
     """Return what `read_document` does for the result of an update."""
     if "diff" not in effect:
         return read_document(effect["o"])
-    base = old_doc if old.is_plain else collapsed(old_doc)
-    doc = differences.apply(base, from_json(effect["diff"]))
+    doc = with_diff(old_doc, effect["diff"], is_plain=old.is_plain)
     return encode(doc), doc, old.is_plain and EXACT not in effect["diff"]
+
+
+@pausable
+def with_diff(old: Document, logged: dict[str, Any], *, is_plain: bool = False) -> Document:
+    """Return the version that follows `old`, given the `diff` of an effect as parsed JSON."""
+    return differences.apply(old if is_plain else collapsed(old), from_json(logged))

@@ -32,7 +32,16 @@ def commands(heading, **values):
 
 
 def test_every_block_has_a_test():
-    assert GUIDE.count("```") == 2 * 8  # one is in `test_cluster_recovery`
+    assert GUIDE.count("```") == 2 * 9  # one is in `test_cluster_recovery`
+
+
+def test_undo_a_mistake(tmp_path):
+    insert(tmp_path, range(10))
+    with psdb.open(tmp_path) as client:
+        client.shop.o.delete_many({})
+    name = good(*commands("Undo a mistake", DIR=tmp_path)[0]).splitlines()[1].split()[0]
+    good(*commands("Undo a mistake", DIR=tmp_path, NAME=name)[1], "--yes")
+    assert count(tmp_path) == 10
 
 
 @pytest.mark.workload

@@ -1,0 +1,10 @@
+"""`psdb undo`, which reverses one command or transaction. Start with `command`."""
+
+from typing import TYPE_CHECKING
+
+from psdb_base.gateways import submodule_loader
+
+if TYPE_CHECKING:
+    from psdb.recovery.undo import command  # noqa: F401
+else:
+    __getattr__ = submodule_loader(__name__)

@@ -1,0 +1,108 @@
+"""The names of the operations that can be undone: their listing, and the search for one.
+
+A name is `SECONDS-INCREMENT-DIGEST`. Two shards can log different commands at one cluster time, so
+the digest identifies the command. A name does not depend on later entries, or on the member whose
+journal is read.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import Final
+
+from psdb.cli.columns import columns
+from psdb.cli.messages import print_line
+from psdb.recovery import journal_listing
+from psdb.recovery.journal_listing import Filter, MemberLog, Operation
+from psdb.recovery.orphans import may_concern_orphans
+from psdb.recovery.times import Limit, parse_limit, wall_text
+from psdb_store.log.history import entry_times
+from psdb_store.log.segments import is_catalog
+from psdb_store.log.spans import span_of
+
+_NAME: Final = re.compile(r"(\d{9,10})-(\d{1,9})-([0-9a-f]{6})")
+_COMMIT_TIME: Final = b'"commitTime":{"$timestamp":{"t":%d,"i":%d}}'
+
+
+def name_of(operation: Operation) -> str:
+    digest = blake2b(repr(tuple(operation.command)).encode(), digest_size=3).hexdigest()
+    return f"{operation.at >> 32}-{operation.at & 0xFFFFFFFF}-{digest}"
+
+
+def listed(logs: Sequence[MemberLog], wanted: Filter) -> list[Operation]:
+    """Return the operations that match a filter and may have destroyed something, oldest first."""
+    if wanted.documents_min is not None and wanted.documents_min <= 1:
+        found = journal_listing.operations_among(logs, _may_destroy)
+    else:
+        found = journal_listing.operations_in(logs)
+    return [
+        one
+        for one in found
+        if wanted.matches(one) and wanted.is_large(one) and not one.is_approximate
+        if any(name != "renameCollection" for name, _ in one.changes)
+    ]
+
+
+def _may_destroy(line: bytes, _log: MemberLog) -> bool:
+    changes_records = b'{"op":"u"' in line or b'{"op":"d"' in line
+    return changes_records or is_catalog(line) or may_concern_orphans(line)
+
+
+def print_table(operations: Sequence[Operation]) -> None:
+    rows = [
+        (name_of(one), wall_text(one.wall_ms), one.name, one.documents or "", one.namespace_text)
+        for one in operations
+    ]
+    head = ("name", "time", "operation", "documents", "namespace")
+    for line in columns(head, rows, align="<", truncate=False):
+        print_line(line)
+
+
+def time_in(name: str) -> Limit:
+    """Return the time in a name, or in either column of `psdb journal`. Raises ValueError."""
+    parts = _NAME.fullmatch(name)
+    try:
+        return parse_limit(f"{parts[1]}:{parts[2]}" if parts else name)
+    except argparse.ArgumentTypeError:
+        raise ValueError(
+            f"{name!r} is neither the name nor the time of an operation; omit it to list them"
+        ) from None
+
+
+def find(logs: Sequence[MemberLog], name: str) -> Operation:
+    """Return the operation with a name or time. Raises ValueError unless there is exactly one.
+
+    Only its identity and time are complete, because its later entries are not read.
+    """
+    time = time_in(name)
+    commit = _COMMIT_TIME % divmod(time.value, 1 << 32)
+
+    def may_begin_it(line: bytes, _log: MemberLog) -> bool:
+        at, wall_ms = entry_times(line)
+        if not time.excludes(at, wall_ms):
+            return False
+        if time.is_wall:
+            return wall_ms == time.value or is_catalog(line)
+        # A coordinated rename is known only from the shards' entries, which come later.
+        return span_of(line).first == time.value or commit in line or is_catalog(line)
+
+    found = [
+        one
+        for one in journal_listing.operations_among(logs, may_begin_it)
+        if time.is_time_of(one.at, one.at, one.wall_ms)
+        if name_of(one) == name or not _NAME.fullmatch(name)
+    ]
+    if not found:
+        raise ValueError(f"the journal has no delete, update or drop {name}; omit it to list them")
+    if len(found) > 1:
+        choices = ", ".join(f"{name_of(one)} ({one.name} on {one.namespace_text})" for one in found)
+        raise ValueError(f"several operations have the time {name}; name one of {choices}")
+    if found[0].is_approximate:
+        raise ValueError(
+            "that operation was logged by version 0.3.0 or earlier, which did not record where a "
+            "command ends; use psdb restore --replayFrom"
+        )
+    return found[0]

@@ -1,0 +1,106 @@
+"""The collections that an undo writes to, as the server defines them now."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from bson.datetime_ms import DatetimeMS
+from msgspec import Struct
+from pymongo import MongoClient
+
+from psdb.recovery.undo.mistake import is_staging
+from psdb.recovery.undo.reversal import Reversal
+from psdb_base import collection_definitions
+from psdb_base.collection_definitions import Definition
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+
+
+class Target(Struct, frozen=True):
+    """A collection that receives earlier versions.
+
+    Attributes:
+        skips_validation: Its validator is bypassed, since an earlier version may not satisfy it.
+        lifetimes: The fields of its TTL indexes, each with `expireAfterSeconds`.
+        obstacle: Why it cannot receive any.
+    """
+
+    ns: str
+    skips_validation: bool = False
+    lifetimes: tuple[tuple[str, float], ...] = ()
+    obstacle: str = ""
+
+    @property
+    def db(self) -> str:
+        return self.ns.partition(".")[0]
+
+    @property
+    def name(self) -> str:
+        return self.ns.partition(".")[2]
+
+    def checked(self, reversal: Reversal) -> Reversal:
+        """Return a reversal, or its refusal if it would cost the collection a present document."""
+        if self.obstacle:
+            return reversal.refused(self.obstacle) if reversal.change.before else reversal
+        _, present, target, _ = reversal
+        if self.lifetimes and present and target:
+            if self._has_expired(target) and not self._has_expired(present):
+                return reversal.refused("a TTL index would delete the earlier version")
+        return reversal
+
+    def _has_expired(self, raw: bytes) -> bool:
+        document, now_ms = bson_codec.decode(raw), time.time() * 1000
+        return any(
+            int(date) + seconds * 1000 <= now_ms
+            for path, seconds in self.lifetimes
+            for date in _dates(document, path.split("."))
+        )
+
+
+def _dates(value: Any, path: list[str]) -> list[DatetimeMS]:
+    if type(value) is list:
+        return [date for item in value for date in _dates(item, path)]
+    if path:
+        return _dates(value.get(path[0]), path[1:]) if type(value) is dict else []
+    return [value] if type(value) is DatetimeMS else []
+
+
+def look_up(client: MongoClient[Any], ns: str) -> Definition | None:
+    """Return the definition of a collection or view, if it exists."""
+    db, _, name = ns.partition(".")
+    database = client.get_database(db, bson_codec.OPTIONS)
+    for row in database.list_collections(filter={"name": name}):
+        indexes: list[Document] = []
+        if row["type"] != "view":
+            listing = database.command("listIndexes", name, codec_options=bson_codec.OPTIONS)
+            indexes = listing["cursor"]["firstBatch"]  # a collection has at most 64
+        return collection_definitions.from_listing(dict(row), indexes)
+    return None
+
+
+def existing(client: MongoClient[Any], ns: str) -> Target:
+    """Return the target for writes to a collection. Raises ValueError if an undo refuses them."""
+    found = None if is_staging(ns) else look_up(client, ns)
+    if found is None or found.is_view:
+        return Target(ns, obstacle="the collection was dropped since; undo that first")
+    if found.is_capped:
+        raise ValueError(f"writes to the capped collection {ns} cannot be undone")
+    lifetimes = tuple(
+        (next(iter(spec["key"])), float(spec["expireAfterSeconds"]))
+        for spec in found.indexes.values()
+        if "expireAfterSeconds" in spec
+    )
+    return Target(ns, may_skip_validation(client, ns), lifetimes)
+
+
+def may_skip_validation(client: MongoClient[Any], ns: str) -> bool:
+    """Return whether the user has that privilege, which the role `readWrite` lacks."""
+    db, _, name = ns.partition(".")
+    login = client.admin.command("connectionStatus", showPrivileges=True)["authInfo"]
+    return not login["authenticatedUsers"] or any(
+        {"anyAction", "bypassDocumentValidation"} & set(row["actions"])
+        for row in login["authenticatedUserPrivileges"]
+        if row["resource"].get("db", "") in ("", db)
+        if row["resource"].get("collection", "") in ("", name)
+    )

@@ -1,0 +1,223 @@
+"""How `psdb undo` reaches the server of a directory, and what it does with a short journal."""
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+import psdb
+from psdb.launch import listeners
+from support import tls_kit
+from support.backup_kit import good
+from support.backup_kit import psdb as tool
+from support.certificates import Authority
+from support.recovery_kit import insert, snapshot
+from support.slices import long
+from support.undo_kit import deployed, spread, stored
+
+
+def lose(db, documents=5):
+    db.o.insert_many({"_id": n} for n in range(documents))
+    db.o.delete_many({})
+
+
+@pytest.mark.parametrize("topology", ["psdb.open", *map(long, ("one process", "standalone"))])
+def test_a_stopped_directory_changes_only_after_consent(tmp_path, topology):
+    with deployed(tmp_path / "data", topology) as site:
+        lose(db := site.client.shop)
+        name = site.last(db)
+    files = snapshot(site.path)
+    assert tool("undo", name, "--dbpath", str(site.path))[0] == 1
+    assert snapshot(site.path) == files
+    site.undone(name)
+    with deployed(site.path, topology) as site:
+        assert len(stored(site.client.shop.o)) == 5
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("topology", ["replica set", "two shards"])
+def test_a_cluster_must_run_again(tmp_path, topology):
+    with deployed(tmp_path / "data", topology) as site:
+        lose(db := site.client.shop)
+        name = site.last(db)
+    code, said = site.undo(name)
+    assert (code, "start the deployment" in said) == (1, True), said
+    with deployed(site.path, topology) as site, site.client.shop.o.watch() as events:
+        site.undone(name)
+        assert [events.next()["operationType"] for _ in range(5)] == ["insert"] * 5
+
+
+@pytest.mark.parametrize("topology", [long("one process"), "standalone", long("replica set")])
+@pytest.mark.parametrize("sees_ports", [True, long(False)])
+def test_the_server_of_a_copy_is_refused(tmp_path, topology, sees_ports, monkeypatch):
+    if not sees_ports:
+        monkeypatch.setattr(listeners, "of_lock_holder", lambda _: [])
+    with deployed(tmp_path / "data", topology) as site:
+        lose(db := site.client.shop)
+        name = site.last(db)
+    if topology == "replica set":  # a copy would have the same addresses
+        with deployed(tmp_path / "copy", topology) as copy:
+            lose(copy.client.shop)
+    else:
+        shutil.copytree(site.path, tmp_path / "copy")
+    with deployed(tmp_path / "copy", topology) as copy:
+        code, said = site.undo(name, "--uri", copy.uri)
+        assert (code, "no server is running" in said) == (1, True)
+        with deployed(site.path, topology) as site:
+            code, said = site.undo(name, "--uri", copy.uri)
+            assert (code, "does not run on" in said) == (1, True), said
+            site.undone(name, "--uri", site.uri.replace("127.0.0.1", "localhost"))
+            assert [len(stored(one.client.shop.o)) for one in (site, copy)] == [5, 0]
+
+
+@pytest.mark.parametrize("topology", ["one process", *map(long, ("replica set", "two shards"))])
+def test_privileges_apply(tmp_path, topology, monkeypatch):
+    monkeypatch.setenv("MONGO_INITDB_ROOT_USERNAME", "root")
+    monkeypatch.setenv("MONGO_INITDB_ROOT_PASSWORD", "secret")
+    login = {"username": "root", "password": "secret"}
+    with deployed(tmp_path / "data", topology, "--auth", **login) as site:
+        db = site.client.shop
+        for role in ("read", "readWrite"):
+            roles = [{"role": role, "db": "shop"}]
+            site.client.admin.command("createUser", role, pwd="hunter2", roles=roles)
+        db.create_collection("o", validator={"_id": {"$gte": 0}})
+        lose(db)
+        db.o.insert_one({"_id": 0, "is": "new"})
+        name, writer = site.last(db), ("-u", "readWrite", "-p", "hunter2")
+        for flags in ((), ("-u", "read", "-p", "hunter2")):
+            code, said = site.undo(name, *flags)
+            assert (code, "log in with --username" in said, len(stored(db.o))) == (1, True, 1)
+        code, said = site.undo(name, *writer)
+        assert (code, len(stored(db.o)), "hunter2" in said) == (1, 5, False), said
+        good(*shlex.split(said.splitlines()[-1])[1:], "-p", "hunter2")
+        assert [path.stat().st_mode & 0o777 for path in site.out.iterdir()] == [0o600]
+        db.o.drop()
+        site.undone(site.last(db), "--uri", site.uri.replace("//", "//readWrite:hunter2@"))
+        assert len(stored(db.o)) == 5
+
+
+@pytest.mark.long
+def test_tls_with_the_options_in_the_uri(tmp_path):
+    authority = Authority.new(tmp_path)
+    authority.issue("server", unit="servers")
+    flags = tls_kit.flags(authority, "requireTLS", "--tlsAllowConnectionsWithoutCertificates")
+    with deployed(tmp_path / "data", "standalone", *flags, tlsCAFile=authority.file) as site:
+        for how in (
+            f"--uri={site.uri}?tlsCAFile={authority.file}",
+            f"--tlsCAFile={authority.file}",
+        ):
+            lose(db := site.new_database())
+            site.undone(site.last(db), how)
+            assert len(stored(db.o)) == 5
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="it needs a pseudo-terminal")
+@pytest.mark.parametrize(("answer", "expected"), [("y", 5), long("", 0)])
+def test_a_terminal_is_asked(tmp_path, answer, expected):
+    with deployed(tmp_path / "psdb-data", "psdb.open") as site:
+        lose(db := site.client.shop)
+        keyboard, terminal = os.openpty()
+        os.write(keyboard, f"{answer}\n".encode())
+        command = [sys.executable, "-m", "psdb", "undo", site.last(db)]
+        done = subprocess.run(
+            command, cwd=tmp_path, stdin=terminal, capture_output=True, check=False
+        )
+        os.close(keyboard), os.close(terminal)
+        assert b"Undo it?" in done.stdout + done.stderr
+        assert (done.returncode, len(stored(db.o))) == (not expected, expected)
+
+
+@pytest.fixture
+def short(tmp_path):
+    """A directory whose journal lacks its first three documents, and a backup that has them."""
+    with psdb.open(tmp_path / "original") as client:
+        client.shop.o.create_index("v")
+    insert(tmp_path / "original", range(3))
+    good("backup", str(tmp_path / "first"), "--dbpath", str(tmp_path / "original"))
+    good("restore", str(tmp_path / "first"), "--dbpath", str(tmp_path / "data"))
+    insert(tmp_path / "data", [3])
+    good("backup", str(tmp_path / "backup"), "--dbpath", str(tmp_path / "data"))
+    insert(tmp_path / "data", [4])
+    with deployed(tmp_path / "data", "psdb.open") as site:
+        yield site
+
+
+@pytest.mark.parametrize("mistake", ["delete", long("update"), long("drop"), long("transaction")])
+def test_a_backup_supplies_what_the_journal_lacks(short, tmp_path, mistake):
+    db = short.client.shop
+    db.o.update_many({}, {"$set": {"v": 1}})
+    before = sorted(stored(db.o))
+    if mistake == "update":
+        db.o.update_many({}, {"$set": {"v": 2}})
+    elif mistake == "transaction":
+        with short.client.start_session() as session, session.start_transaction():
+            db.o.delete_many({}, session=session)
+    else:
+        db.o.drop() if mistake == "drop" else db.o.delete_many({})
+    code, said = short.undo(name := short.last(db))
+    assert (code, db.o.count_documents({"v": 1})) == (1, 0 if mistake == "transaction" else 2)
+    assert "3 documents without a history" in said
+    assert "The journal reaches back to" in said
+    good("backup", str(tmp_path / "late"), "--dbpath", str(short.path))
+    code, said = short.undo(name, "--backup", str(tmp_path / "late"))
+    assert (code, "use an earlier one" in said) == (1, True)
+    short.undone(name, "--backup", str(tmp_path / "backup"))
+    assert sorted(stored(db.o)) == before
+    assert "v_1" in db.o.index_information()
+
+
+@pytest.mark.long
+def test_the_backup_of_another_deployment_is_refused(short, tmp_path):
+    insert(tmp_path / "other", range(3))
+    good("backup", str(tmp_path / "foreign"), "--dbpath", str(tmp_path / "other"))
+    short.client.shop.o.delete_many({})
+    code, said = short.undo(short.last(short.client.shop), "--backup", str(tmp_path / "foreign"))
+    assert (code, "does not continue the backup" in said) == (1, True)
+
+
+@pytest.mark.parametrize(
+    "topology", ["psdb.open", *map(long, ("standalone", "replica set", "two shards"))]
+)
+def test_a_restore_needs_no_backup(tmp_path, topology):
+    with deployed(tmp_path / "data", topology) as site:
+        db = site.client.shop
+        db.o.insert_many({"_id": n, "text": "x" * 10_000} for n in range(20))
+        if topology == "two shards":
+            spread(db.o, "_id", 10)
+        if topology == "standalone":  # more than one segment
+            db.large.insert_many({"text": "x" * 1_000_000} for _ in range(20))
+        before = sorted(stored(db.o))
+        db.o.drop()
+        until = good("journal", str(site.path)).splitlines()[1].split()[0]
+        flags = f"--dbpath={tmp_path / 'new'}", f"--replayFrom={site.path}"
+        code, said = tool("restore", *flags, "--until=2001-01-01")
+        assert (code, "no entry before" in said) == (1, True), said
+        good("restore", *flags, f"--until={until}")
+    with deployed(tmp_path / "new", topology) as site:
+        assert sorted(stored(site.client.shop.o)) == before
+
+
+def test_a_restore_names_what_it_lacks(short, tmp_path):
+    new = f"--dbpath={tmp_path / 'new'}"
+    for flags, message in (((), "name a BACKUP"), ((f"--replayFrom={short.path}",), "beginning")):
+        code, said = tool("restore", new, *flags, *["--until=2001-01-01"] * len(flags))
+        assert (code, message in said, (tmp_path / "new").exists()) == (1, True, False), said
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (["--yes"], "--yes needs the NAME"),
+        (["1767225600:3", "--last", "0"], "--last applies only to the list"),
+        (["--last", "-1"], "negative"),
+        ([], "is not a data directory"),
+    ],
+)
+def test_bad_arguments(tmp_path, words, message):
+    if "-1" in words:
+        insert(tmp_path, [1])
+    code, said = tool("undo", "--dbpath", str(tmp_path), *words)
+    assert (code, message in said) == (1, True), said
