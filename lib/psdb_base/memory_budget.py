@@ -19,6 +19,7 @@ WEIGHTS: Final = {
     "pages": 4,
     "records": 4,
     "search": 4,
+    "shapes": 1,
     "statements": 1,
 }
 """A miss reads a file in the caches of weight 4, repeats a scan in 2, and only computes in 1."""

@@ -7,6 +7,7 @@ caller creates one context per command and one environment per execution.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextvars import ContextVar
 from typing import Any, Final, Protocol, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
@@ -88,6 +89,19 @@ class ScriptEngine(Protocol):
     def each(self, evaluate: Callable[[Any], Any], items: Sequence[Any]) -> list[Any]:
         """Map a function without side effects, which may call scripts, over some items."""
         ...
+
+
+GATHER_CALLS: Final[
+    ContextVar[Callable[[Callable[[Any], Any], Sequence[Any]], list[Any]] | None]
+] = ContextVar("GATHER_CALLS", default=None)
+"""On the thread of a script engine, its method `each`."""
+
+
+def evaluate_each(evaluate: Evaluate, documents: Sequence[Any], env: Env) -> list[Any]:
+    """Evaluate something for each document, with few requests to the script process."""
+    if (each := GATHER_CALLS.get()) is None:
+        return [evaluate(document, env) for document in documents]
+    return each(lambda document: evaluate(document, env), documents)
 
 
 class Identifiers(Protocol):

@@ -1,6 +1,7 @@
 """Predicate pushdown for change streams: rejecting an event by its header before it is built.
 
-The header of an event is its `ns` and its `operationType`. The leading stages of a pipeline are
+The header of an event is its `ns` and its `operationType`; once an entry is parsed, its
+`documentKey` is known too, although its images are not. The leading stages of a pipeline are
 evaluated partially, on the header alone. A projection adds the fields that it computes from known
 ones, and a `$match` contributes the conditions on known fields. The evaluation ends before a stage
 that could fail on the unknown fields, because skipping the event would hide that error.
@@ -28,6 +29,7 @@ _Step: TypeAlias = Callable[[Document], Document | None]
 
 _STAGES_MAX: Final = 16
 _HEADER: Final = frozenset(("ns", "operationType"))
+_KEY: Final = "documentKey"
 _CACHED_HEADERS: Final = 1024
 _UNKNOWN: Final = tree.Always(value=True)
 
@@ -40,18 +42,29 @@ class Prefilter:
         rejects: A cached function of an event's `operationType` and its dotted namespace.
     """
 
-    def __init__(self, stages: Sequence[Stage]) -> None:
+    def __init__(self, stages: Sequence[Stage], *, knows_key: bool = False) -> None:
         self._steps: list[_Step] = []
-        self._known = _HEADER
+        self._known = _HEADER | {_KEY} if knows_key else _HEADER
         self.is_useful = False
         for stage in stages[:_STAGES_MAX]:
             if stage.placeholders or not self._add(stage):
                 break
-        self.rejects = lru_cache(_CACHED_HEADERS)(self._rejects)
+        self.rejects = lru_cache(_CACHED_HEADERS)(self.decide)
+        self._keyed: Prefilter | None = None
+        paths = (path for stage in stages[:_STAGES_MAX] for path in paced(stage.reads))
+        if not knows_key and any(path.partition(".")[0] == _KEY for path in paths):
+            self._keyed = Prefilter(stages, knows_key=True)
+            self.is_useful = self._keyed.is_useful
 
-    def _rejects(self, kind: str, ns: str) -> bool:
+    def rejects_key(self, kind: str, ns: str, key: Document | None) -> bool:
+        """Like `rejects`, given the `documentKey` of an event that has one."""
+        return key is not None and self._keyed is not None and self._keyed.decide(kind, ns, key)
+
+    def decide(self, kind: str, ns: str, key: Document | None = None) -> bool:
+        """Return whether the steps reject an event."""
         db, _, collection = ns.partition(".")
         fields: Document = {"operationType": kind, "ns": {"db": db, "coll": collection}}
+        fields[_KEY] = key
         try:
             for step in self._steps:
                 if (following := step(fields)) is None:

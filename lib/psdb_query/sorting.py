@@ -173,6 +173,8 @@ class Sorter:
         if self.needs_meta:
             metas = [None if p.evaluate is None else p.evaluate(doc, env) for p in parts]
             plain = [part.parts for part in parts if part.meta is None]
+            if not plain:
+                return tuple([None if meta is MISSING else meta for meta in metas])
             entries = [self._with_meta(metas, entry) for entry in key_values(doc, plain)]
         elif len(parts) == 1 and (found := _plain_elements(doc, parts[0].parts, self.collation)):
             return (min(found) if parts[0].ascending else max(found),)

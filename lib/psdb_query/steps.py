@@ -12,11 +12,13 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import CHECK, CHUNK, TooLongError, pace, paced
+from psdb_base.scheduling.pausing import CHECK, CHUNK, TooLongError, hold, pace, paced
 
 LONG_ARRAY: Final = 100_000
 WEIGHT_MAX: Final = 12_500_000
 """The memory limit of one loop, in 8-byte words. It approximates MongoDB's 100 MB."""
+WORD_BYTES: Final = 40
+"""The memory that one such word takes as a Python value in a list."""
 
 
 @contextmanager
@@ -41,8 +43,9 @@ def limited(max_steps: int) -> Iterator[None]:
 def counted(array: list[Any]) -> Iterable[Any]:
     """Iterate over an array, counting one step per element."""
     if len(array) <= CHUNK:
-        pace(len(array), may_stop=True, allocates=True)
+        pace(len(array), may_stop=True)
         return array
+    hold(len(array) * WORD_BYTES)
     return _count_in_chunks(array)
 
 
@@ -56,7 +59,7 @@ def counted_if_long(array: list[Any]) -> Iterable[Any]:
 
 def _count_in_chunks(array: list[Any]) -> Iterator[Any]:
     for start in range(0, len(array), CHUNK):
-        pace(CHUNK, may_stop=True, allocates=True)
+        pace(CHUNK, may_stop=True)
         yield from array[start : start + CHUNK]
 
 
@@ -71,7 +74,8 @@ def weight(value: Any) -> int:
 
 
 def check_weight(words: int, operator: str) -> None:
-    """Raise ExceededMemoryLimit (146) if a loop's result exceeds `WEIGHT_MAX` words."""
+    """Hold a loop's result. Raises ExceededMemoryLimit (146) beyond `WEIGHT_MAX` words."""
+    hold(words * WORD_BYTES)
     if words > WEIGHT_MAX:
         raise MongoError(
             Code.EXCEEDED_MEMORY_LIMIT,

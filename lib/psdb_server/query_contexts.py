@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.encoding.extjson import document_line
+from psdb_base.errors import MongoError, is_interruption
 from psdb_base.mongodb_versions import LATEST, Version
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.collation import spec as collations
@@ -199,9 +200,23 @@ class QueryContext(Struct):
         return {"runtimeConstants": {"localNow": now, "clusterTime": time}}
 
     @pausable
+    def evaluate_early(self) -> None:
+        """Evaluate `let` now, for a later use that cannot pause. That use reports any error."""
+        if self._has_expressions():
+            try:
+                self._evaluated(self.collation)
+            except MongoError as error:
+                if is_interruption(error):
+                    raise
+
+    @pausable
+    def _has_expressions(self) -> bool:
+        return type(self.let) is dict and any(map(_is_expression, paced(self.let.values())))
+
+    @pausable
     def literal_let(self) -> Document | None:
         """Return the `let` for the shards, or None if they may receive the client's."""
-        if not self.let or not any(map(_is_expression, paced(self.let.values()))):
+        if not self.let or not self._has_expressions():
             return None
         return as_literals(self.let, self._evaluated(self.collation))
 

@@ -29,6 +29,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
+from psdb_query.geo.stored_shapes import SHAPE_CACHE
 from psdb_store import catalog_changes, statistics
 from psdb_store.blocks.upkeep import BlockUpkeep
 from psdb_store.blocks.verification import Verifier
@@ -191,6 +192,7 @@ class Engine:
         )
         budget.add("columns", COLUMN_BUDGET)
         budget.add("decoded", record.DOCUMENT_CACHE)
+        budget.add("shapes", SHAPE_CACHE)
         loop = asyncio.get_running_loop()
 
         def on_growth() -> None:

@@ -34,6 +34,7 @@ ARRAYS = ["a", "w", "e", "e.q", "o.v"]
 PATHS = [*SCALARS, *ARRAYS, "o", "e.p", "e.v", "_id", "a.0", "e.1.q", "e.0.v.1"]
 COMPARISONS = ["$eq", "$ne", "$gt", "$gte", "$lt", "$lte"]
 PATTERNS = ["^a", "b", "l.*l", "z$", ".*a.*b"]
+TYPES = ["number", "long", "array", "object", "null", "string", "decimal", "binData", "minKey"]
 PICKS = ["$first", "$last", "$min", "$max"]
 UNITS = ["year", "quarter", "month", "week", "day", "hour", "minute", "second", "millisecond"]
 ZONES = ["UTC", "+05:45", "America/New_York", "Australia/Lord_Howe"]
@@ -128,7 +129,7 @@ class Generator(random.Random):
             lambda: {self.choice(["$in", "$nin", "$all"]): self._some(self.value)},
             lambda: {"$in": self._some(self._int)},
             lambda: {"$exists": self.random() < 0.5},
-            lambda: {"$type": self.choice(["number", "long", "array", "object", "null", "string"])},
+            lambda: {"$type": self.choice(TYPES)},
             lambda: {"$size": self.randint(0, 2)},
             lambda: {"$mod": [self.choice([2, 3, -2]), self.choice([0, 1, -1])]},
             lambda: {"$regex": self.choice(PATTERNS), "$options": self.choice("im")},
@@ -240,7 +241,32 @@ class Generator(random.Random):
             lambda: {"x": inner(), "y": inner()},
             lambda: {"$mergeObjects": ["$o", {"y": inner(), "z": self.number(0)}]},
             lambda: {"$type": [inner()]},
+            lambda: self._of_objects(inner), lambda: self._of_objects(inner),
         )  # fmt: skip
+
+    def _of_objects(self, inner: Any) -> Any:
+        def any_object() -> Any:
+            return self.choice(["$o", "$o", "$none", "$$ROOT", {"$first": "$e"}, {"x": inner()}])
+
+        source, order = self.choice(
+            [("$e", {"q": 1}), ("$e", {"p": -1, "v.x": 1}), ("$a", -1), ("$w", 1), ("$a", {"q": 1})]
+        )
+        return self._one_of(
+            lambda: {self.choice(["$bsonSize", "$objectToArray"]): any_object()},
+            lambda: {"$binarySize": self.choice(["$s", "$o.y", "$e.q", {"$toUpper": "$s"}])},
+            lambda: {"$mergeObjects": self._some(any_object, 2)},
+            lambda: {"$sortArray": {"input": source, "sortBy": order}},
+            lambda: {"$getField": {"field": self.choice("xq"), "input": self.anything(0)}},
+            lambda: {"$setField": {"field": self.choice("xz"), "input": "$o", "value": inner()}},
+            lambda: {"$unsetField": {"field": "y", "input": any_object()}},
+            lambda: {"$range": ["$i", self.choice([3, "$o.x"])]},
+            lambda: {"$toString": "$t"},
+            lambda: {
+                "$convert": {"input": inner(), "to": self.choice(["int", "double"]), "onError": 0}
+            },
+            lambda: {"$dateFromParts": {"year": {"$year": "$t"}, "day": self.number(0)}},
+            lambda: {"$dateToString": {"date": "$t", "onNull": "none", **self._zone()}},
+        )
 
     def _text(self, inner: Any) -> Any:
         text = self.choice(["$s", "$s", "$o.y", {"$toString": self.choice(["$r", "$s", "$i"])}])

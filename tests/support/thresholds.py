@@ -33,7 +33,7 @@ _BY_MODULE = {
     "psdb_base.encoding.bson_codec": {"_CROWDED_BYTES": LARGE, "_CROWDED_CONTAINERS": FEW},
     "psdb_base.encoding.exact_codec": {"_PACE_BYTES": SIZES, "_SEARCHED_BYTES_MIN": SIZES},
     "psdb_base.encoding.extjson": {"_SEPARATE_LINE_BYTES": SIZES},
-    "psdb_base.scheduling.large_requests": {"_RETAINED_MAX": FEW},
+    "psdb_base.scheduling.large_requests": {"_OPERAND_VALUES_MAX": FEW, "_RETAINED_MAX": FEW},
     "psdb_base.limits": {"YIELD_BYTES": SIZES, "YIELD_DOCUMENTS": FEW},
     "psdb_base.documents.diff": {"_COUNTED_CONTAINERS": (0, 1)},
     "psdb_base.documents.native_order": {"_VALUES_MAX": FEW},
@@ -41,6 +41,7 @@ _BY_MODULE = {
     "psdb_base.scheduling.paced_sort": {"RUN": SEVERAL, "_SAMPLES_PER_RUN": FEW},
     "psdb_base.scheduling.pausing": {
         "CHUNK": (2, 8, 32),
+        "HELD_BYTES_MIN": SIZES,
         "LARGE_BYTES": LARGE,
         "LONG_SCAN_BYTES": LARGE,
         "PAUSE_STEPS": STEPS,
@@ -72,6 +73,7 @@ _BY_MODULE = {
         "_MAPPED_VALUES_MAX": FEW,
         "_PADDING_RATIO_MAX": (1,),
         "_REDUCE_STEPS_MAX": FEW,
+        "_SORTED_ELEMENTS_MAX": FEW,
     },
     "psdb_query.columnar.expressions.core": {"_VALUE_BYTES_MAX": SIZES},
     "psdb_query.columnar.expressions.sets": {"_ELEMENTS_MAX": FEW},
@@ -335,6 +337,7 @@ _BY_MODULE = {
     "psdb_store.records.mvcc": {"COLLECT_VERSIONS": FEW, "PRUNED_BYTES_MIN": SIZES},
     "psdb_store.records.stubs": {"STUBBED_BYTES_MIN": SIZES},
     "psdb_store.records.record": {
+        "CACHED_READS": (0, 1),
         "_EXCERPT_DIVISOR": (1, 2),
         "_EXCERPT_FIELDS_MAX": FEW,
         "_EXCERPTED_BYTES_MIN": SIZES,

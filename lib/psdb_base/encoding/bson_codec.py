@@ -144,7 +144,8 @@ def decode_all_plain(raws: Iterable[bytes]) -> list[Document]:
     if 0x24 in joined and _REFERENCE.search(joined):
         return _decode_joined(listed, joined) or list(map(decode_plain, listed))
     try:
-        return _c_decode_all(joined, OPTIONS)
+        with LargeDocuments.building() if len(joined) >= LARGE_BYTES else nullcontext():
+            return _c_decode_all(joined, OPTIONS)
     except InvalidBSON:
         return list(map(decode_plain, listed))
 

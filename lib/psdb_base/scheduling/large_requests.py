@@ -12,6 +12,8 @@ from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
 
+_OPERAND_VALUES_MAX: Final = 4096
+"""An operand of this size is examined well within a slice."""
 _RETAINED_MAX: Final = 64
 _RETAINED: Final[ContextVar[list[Any] | None]] = ContextVar("RETAINED", default=None)
 
@@ -38,6 +40,29 @@ def retain(value: T) -> T:
 
 def is_large_request() -> bool:
     return _RETAINED.get() is not None
+
+
+def is_large_operand(operand: Any) -> bool:
+    """Return whether a filter, an update or a pipeline is what makes its request large.
+
+    A batch of small statements is a large request too, but each of them is as cheap as any other.
+    """
+    return is_large_request() and not has_at_most(_OPERAND_VALUES_MAX, operand)
+
+
+def has_at_most(count: int, container: Any) -> bool:
+    """Return whether nested objects and arrays have few values, in time linear in `count`."""
+    level = [container] if type(container) in (dict, list) else []
+    while level:
+        if (count := count - sum(map(len, level))) < 0:
+            return False
+        level = [
+            value
+            for each in level
+            for value in (each.values() if type(each) is dict else each)
+            if type(value) in (dict, list)
+        ]
+    return True
 
 
 def retained() -> list[Any] | None:

@@ -49,6 +49,8 @@ LARGE_BYTES: Final = 256 * 1024
 """A document of this size takes a noticeable time to decode, validate or serialize."""
 LONG_SCAN_BYTES: Final = 16 * 1024
 """A scan yields after a number of documents, which is too late if they have this size."""
+HELD_BYTES_MIN: Final = 1024 * 1024
+"""Work that holds less needs no permit. Filling this much takes about a slice."""
 CHUNK: Final = 1024
 
 _PURE_PACKAGES: Final = ("psdb_base.", "psdb_query.")
@@ -71,7 +73,7 @@ class LargeDocuments:
 
     Attributes:
         seen: It has handled one, so that any request may be long.
-        building: Surrounds the decoding of one that has very many containers.
+        building: Surrounds the decoding of very many containers.
     """
 
     seen = False
@@ -106,12 +108,11 @@ def declare_pure(module: str) -> None:
     _pure_modules.add(module)
 
 
-def pace(steps: int, *, may_stop: bool = False, allocates: bool = False) -> None:
+def pace(steps: int, *, may_stop: bool = False) -> None:
     """Count steps of work, and pause at the end of a slice if the callers allow it.
 
     With `may_stop`, an interruption is raised even where no pause is possible. That is for loops
-    whose length a client's expression decides. One that also `allocates` in proportion continues
-    with a permit of the scheduler, which it keeps until its request's next yield point or wait.
+    whose length a client's expression decides.
     """
     total = running.steps = running.steps + steps
     if total < PAUSE_STEPS and (total % _CLOCK_STEPS >= steps or not running.end):
@@ -124,8 +125,6 @@ def pace(steps: int, *, may_stop: bool = False, allocates: bool = False) -> None
         if may_pause(frame):
             if may_stop and (check := CHECK.get()) is not None:
                 check(min(total, PAUSE_STEPS))
-                if allocates:
-                    runner.wait_for_permit()
             _pause(runner, Scheduler.current().enqueue())
             return
         Pause.is_overdue = True
@@ -136,6 +135,19 @@ def pace(steps: int, *, may_stop: bool = False, allocates: bool = False) -> None
         raise TooLongError
     if may_stop and (check := CHECK.get()) is not None:
         check(taken)
+
+
+def hold(size_bytes: int) -> None:
+    """Declare that the caller is about to keep this much memory while it pauses.
+
+    Much memory needs a permit of the scheduler. The request keeps that until it waits, or reaches a
+    yield point between two batches of its input. Where no pause is possible, none is needed.
+    """
+    if size_bytes >= HELD_BYTES_MIN and type(runner := getcurrent()) is _Runner:
+        granted = runner.request_permit()
+        if not granted.done() and may_pause(sys._getframe()):  # noqa: SLF001
+            while not granted.done():
+                _pause(runner, granted)
 
 
 def _is_over() -> bool:
@@ -160,16 +172,21 @@ def _is_slice_over(steps: int) -> bool:
     return True
 
 
-async def yield_point(documents: int | None = None) -> bool:
+async def yield_point(documents: int | None = None, *, holds_batch: bool = False) -> bool:
     """Count the steps of handling some documents, and return whether that made the caller yield.
 
-    Without a count, the caller has done a whole slice of steps.
+    Without a count, the caller has done a whole slice of steps. With `holds_batch`, it has the
+    results of an earlier stage, so the request keeps its permit; see `hold`.
     """
-    if type(runner := getcurrent()) is _Runner and runner.permit:
+    has_permit = type(runner := getcurrent()) is _Runner and runner.permit is not None
+    if has_permit and not holds_batch:
         runner.release_permit()
     if not _is_slice_over(PAUSE_STEPS if documents is None else _steps_of(documents)):
         return False
-    await next_turn()
+    if has_permit and holds_batch:  # an `await` would end the step, and the permit with it
+        _pause(runner, Scheduler.current().enqueue())
+    else:
+        await next_turn()
     return True
 
 
@@ -354,12 +371,11 @@ class _Runner(greenlet):  # type: ignore[misc]
             if self.permit:
                 self.release_permit()
 
-    def wait_for_permit(self) -> None:
+    def request_permit(self) -> asyncio.Future[None]:
         if self.permit is None:
             permits = Scheduler.current().permits
             self.permit = permits, permits.request()
-        while not (granted := self.permit[1]).done():
-            _pause(self, granted)
+        return self.permit[1]
 
     def release_permit(self) -> None:
         assert self.permit is not None

@@ -12,7 +12,7 @@ An entry that has had its turn returns to the end of the queue, so all get equal
 others wait for (`awaited`) overtakes the rest, or they would wait for the whole queue as well.
 
 Paused work keeps its intermediate results, so a queue of many array loops would need the sum of
-their memory. Such a loop therefore continues after a pause only with one of a few `Permits`.
+their memory. Work that holds much memory therefore continues only with one of a few `Permits`.
 
 An event loop does not expose its ready callbacks. The scheduler runs in every iteration while its
 queue is not empty, and infers from the time since the previous one whether any have run.

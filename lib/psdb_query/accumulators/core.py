@@ -20,7 +20,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX
 from psdb_base.mongodb_versions import OLDEST
 from psdb_query.accumulators.table import ACCUMULATORS, SINCE
-from psdb_query.context import CompileContext, Env, Evaluate
+from psdb_query.context import CompileContext, Env, Evaluate, evaluate_each
 from psdb_query.expressions.core import ARRAY_LITERAL, CONSTANT, FIELD_PATH, OBJECT_LITERAL, Expr
 from psdb_query.repeated_arguments import combine_arguments
 from psdb_query.sorting import Sorter, column_of
@@ -202,7 +202,7 @@ def values_of(expr: Expr) -> Values:
     if path is not None and path.count(".") == 1:
         first, _, second = path.partition(".")
         return _nested_column(first, second, evaluate)
-    return lambda batch, env: observed([evaluate(doc, env) for doc in batch], env)
+    return lambda batch, env: observed(evaluate_each(evaluate, batch, env), env)
 
 
 OBSERVER: Final = "\0observer"

@@ -8,6 +8,7 @@ which there is one per level.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import lru_cache
 
 from bson.int64 import Int64
 
@@ -27,12 +28,13 @@ def sphere_bounds(node: tree.Node) -> FieldBounds:
     """Return the bounds of a condition on a 2dsphere field."""
     if not isinstance(node, (tree.GeoIntersects, tree.GeoWithin)):
         return UNBOUNDED
-    region = node.region
-    if isinstance(region, Cap):
-        return FieldBounds(cell_intervals(cover_cap(region)), present=True)
-    if isinstance(region, Geometry):
-        return FieldBounds(cell_intervals(cover_geometry(region)), present=True)
-    return UNBOUNDED
+    return _covering(node.region) if isinstance(node.region, (Cap, Geometry)) else UNBOUNDED
+
+
+@lru_cache(maxsize=1)  # the planner asks again for each kind of plan
+def _covering(region: Cap | Geometry) -> FieldBounds:
+    cells = cover_cap(region) if isinstance(region, Cap) else cover_geometry(region)
+    return FieldBounds(cell_intervals(cells), present=True)
 
 
 def flat_bounds(grid: Grid, node: tree.Node) -> FieldBounds:

@@ -370,8 +370,11 @@ class BsonValues:
 
 
 def _read_strings(buffer: Buffer, offsets: Ints) -> tuple[Ints, list[str]]:
-    """Return the dictionary code of each string, and the dictionary."""
-    starts, lengths = offsets + 4, buffer.int32[offsets].astype(np.int64) - 1
+    return read_texts(buffer, offsets + 4, buffer.int32[offsets].astype(np.int64) - 1)
+
+
+def read_texts(buffer: Buffer, starts: Ints, lengths: Ints) -> tuple[Ints, list[str]]:
+    """Return the dictionary code of each text, and the dictionary."""
     if lengths.max() <= _SHORT_STRING_BYTES:
         codes, first = _deduplicate(buffer, starts, lengths)
         return codes, _decode(buffer, starts[first], lengths[first])

@@ -6,6 +6,7 @@ some from stored documents and some from the levels below it, which are then cop
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Sequence
 from typing import Final
 
@@ -13,6 +14,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.encoding.exact_codec import NESTED_LEVEL_BYTES_MIN
 from psdb_base.limits import NESTING_REPLY_MAX
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_query.columnar import column as tags
 from psdb_query.columnar.bson_reader import BSON_ARRAY, BSON_OBJECT, BsonValues, Buffer, bson_types
 from psdb_query.columnar.column import Column, ConcatHeap, Heap, ListHeap, Names
@@ -26,6 +28,9 @@ _NAMES_MAX: Final = 128
 _NAME_BYTES_MAX: Final = 256
 _ARRAY_LENGTH_MAX: Final = 10**5
 """The type, the index and the NUL of an array element then fit in eight bytes."""
+_HEADER_SIZES: Final = [len(b"\x03%d\0" % position) for position in range(512)]
+_size_at: Final = struct.Struct("<i").unpack_from
+_ONLY_ID: Final = frozenset(("_id",))
 _FIXED_WIDTH: Final = tags.NUMBERS | {tags.DATE}
 
 
@@ -35,7 +40,7 @@ def encode_documents(batch: Column) -> list[bytes]:
     Raises UnsupportedError if that is too much, or if the documents are Python values anyway.
     """
     require(not isinstance(batch.heap, ListHeap))
-    documents = _encoded(batch)
+    documents = encoded(batch)
     raw, starts = documents.buffer.raw, documents.offsets
     sizes = documents.buffer.int32[starts]
     require(sizes.sum(dtype=np.int64) <= BYTES_MAX)
@@ -47,7 +52,7 @@ def encode_documents(batch: Column) -> list[bytes]:
     return raws
 
 
-def _encoded(column: Column, names: Names = None) -> BsonValues:
+def encoded(column: Column, names: Names = None) -> BsonValues:
     """Encode the values of a column. Objects may lack the fields that are not in `names`."""
     count_kernel(len(column))
     types = bson_types(tags.widened(column.tags, column.data))
@@ -89,10 +94,11 @@ def _from_dictionary(column: Column) -> BsonValues:
     require(sum(map(len, texts)) <= BYTES_MAX)
     if tag == tags.STRING:
         return _strings(texts).take(codes)
-    buffer = Buffer(list(map(bytes.fromhex, texts)))
+    buffer = Buffer([bytes.fromhex("".join(texts))])
+    starts = offsets_of(np.fromiter(map(len, texts), np.int64))[codes] // 2
     if tag == tags.OTHER:
-        return BsonValues(buffer, buffer.bytes[buffer.starts], buffer.starts + 1).take(codes)
-    return BsonValues(buffer, bson_types(column.tags), buffer.starts[codes])
+        return BsonValues(buffer, buffer.bytes[starts], starts + 1)
+    return BsonValues(buffer, bson_types(column.tags), starts)
 
 
 def _strings(texts: list[str]) -> BsonValues:
@@ -123,23 +129,31 @@ def _nested(heap: Heap, slots: Ints, types: Array, names: Names) -> BsonValues:
                 parts.append((rows, _nested(part, own, types[rows], names)))
                 require(sum(len(values.buffer.raw) for _, values in parts) <= 2 * BYTES_MAX)
             return _scattered(parts, len(slots))
-        case _ if not heap.is_stored:
+        case _ if not (heap.is_stored or heap.is_encoded):
             return _python_values(heap.values(slots), types)
     return heap.located(slots, BYTES_MAX)
 
 
 def _python_values(values: list[object], types: Array) -> BsonValues:
-    raws, size = [], 0
-    for value in values:
-        raws.append(bson_codec.encode({"": value}))
-        size += len(raws[-1])
-        require(size <= BYTES_MAX)
-    buffer = Buffer(raws)
-    return BsonValues(buffer, types, buffer.starts + len(b"size\x03\0"))
+    """Encode objects and arrays as the elements of a few arrays, and find them by their sizes."""
+    raws: list[bytes] = []
+    offsets: list[int] = []
+    total, count = 0, 1
+    while part := values[len(offsets) : len(offsets) + count]:
+        raws.append(raw := bson_codec.encode({"": part}))
+        at = len(b"size\x04\0size")
+        for header_size in _HEADER_SIZES[: len(part)]:
+            at += header_size
+            offsets.append(total + at)
+            at += _size_at(raw, at)[0]
+        total += len(raw)
+        require(total <= BYTES_MAX)
+        count = min(8 * count, len(_HEADER_SIZES), 1 + LARGE_BYTES * len(part) // len(raw))
+    return BsonValues(Buffer(raws), types, np.array(offsets, np.int64))
 
 
 def _arrays(lengths: Ints, elements: Column) -> BsonValues:
-    containers = _Containers(len(lengths))
+    containers = Containers(len(lengths))
     if len(elements):
         require(tags.MISSING not in elements.kinds and lengths.max() <= _ARRAY_LENGTH_MAX)
         positions = ranges(np.zeros_like(lengths), lengths)
@@ -151,7 +165,7 @@ def _arrays(lengths: Ints, elements: Column) -> BsonValues:
             edges = offsets[offsets_of(lengths)]
             containers.add(np.arange(len(lengths)), buffer, edges[:-1], edges[1:])
         else:
-            values = _encoded(elements)
+            values = encoded(elements)
             containers.add_elements(
                 owners_of(lengths), headers | values.types, header_sizes, values
             )
@@ -178,15 +192,17 @@ def _objects(heap: ObjectHeap, slots: Ints, names: Names) -> BsonValues:
     kept = heap.kept_among(names)
     wanted = [name for name in heap.fields if names is None or name in names]
     require(len(wanted) + len(kept or ()) <= _NAMES_MAX)
-    fields = {name: _encoded(heap.fields[name].take(slots)) for name in wanted}
+    fields = {name: encoded(heap.fields[name].take(slots)) for name in wanted}
     base = heap.base.take(slots)
+    if kept == _ONLY_ID and "_id" not in fields:  # its position is known, so no record is opened
+        fields, kept = {"_id": encoded(base.field("_id")), **fields}, frozenset()
     if not fields and base.kinds == {tags.OBJECT} and isinstance(base.heap, ObjectHeap):
-        return _encoded(base, kept)  # this function writes no other fields
-    containers = _Containers(len(slots))
+        return encoded(base, kept)  # this function writes no other fields
+    containers = Containers(len(slots))
     unplaced = {name: np.ones(len(slots), bool) for name in fields}
     if tags.OBJECT in base.kinds and (kept is None or kept):
         require(not isinstance(base.heap, ListHeap))
-        objects = _encoded(base.blank(base.tags != tags.OBJECT, tags.MISSING), kept)
+        objects = encoded(base.blank(base.tags != tags.OBJECT, tags.MISSING), kept)
         _add_kept(containers, objects, kept, fields, unplaced)
     for name, values in fields.items():
         containers.add_field(np.flatnonzero(unplaced[name]), name, values)
@@ -194,7 +210,7 @@ def _objects(heap: ObjectHeap, slots: Ints, names: Names) -> BsonValues:
 
 
 def _add_kept(
-    containers: _Containers,
+    containers: Containers,
     objects: BsonValues,
     kept: Names,
     fields: dict[str, BsonValues],
@@ -219,7 +235,7 @@ def _add_kept(
             return
 
 
-class _Containers:
+class Containers:
     """Collects the elements of a number of objects or arrays, in order, as byte ranges."""
 
     def __init__(self, count: int) -> None:

@@ -82,10 +82,11 @@ class Heap:
     Attributes:
         size: The number of slots.
         is_stored: Whether the values are those of stored records, and take no memory of their own.
+        is_encoded: Whether they were computed as BSON. `located` serves both kinds.
     """
 
     size = 0
-    is_stored = False
+    is_stored = is_encoded = False
 
     @cached_property
     def depth_max(self) -> float:
@@ -359,7 +360,10 @@ class Column:
             return [None if tag == NULL else bson_values.MISSING] * len(data)
         found: list[Any] = (data.view(np.float64) if tag == DOUBLE else data).tolist()
         if tag == OTHER:
-            decoded = {code: _decode_rare(self.strings[code]) for code in paced(set(found), 4)}
+            codes = list(set(found))
+            decoded = dict(
+                zip(codes, _decode_rare([self.strings[at] for at in codes]), strict=True)
+            )
             return list(map(decoded.__getitem__, found))
         if tag in IN_DICTIONARY:
             found = list(map(self.strings.__getitem__, found))
@@ -404,12 +408,12 @@ def _encode_rare(value: Any) -> str:
     return (raw[4:5] + raw[6:-1]).hex()
 
 
-def _decode_rare(text: str) -> Any:
-    typed = bytes.fromhex(text)
-    if text.startswith(DECIMAL_PREFIX):
-        return Decimal128.from_bid(typed[1:])
-    size = (len(typed) + 6).to_bytes(4, "little")
-    return bson_codec.decode(b"%b%b\0%b\0" % (size, typed[:1], typed[1:]))[""]
+def _decode_rare(texts: list[str]) -> list[Any]:
+    entries = list(map(bytes.fromhex, paced(texts, 2)))
+    if all(text.startswith(DECIMAL_PREFIX) for text in texts):
+        return [Decimal128.from_bid(typed[1:]) for typed in paced(entries, 2)]
+    raws = [bson_codec.with_size(b"%b\0%b\0" % (typed[:1], typed[1:])) for typed in entries]
+    return [document[""] for document in bson_codec.decode_all(raws)]
 
 
 def dictionary_encode(texts: Sequence[str]) -> tuple[Ints, list[str]]:

@@ -13,6 +13,7 @@ from itertools import chain, repeat, takewhile
 from operator import contains
 from typing import Any, Final, TypeAlias
 
+from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
 from bson.objectid import ObjectId
@@ -36,7 +37,7 @@ from psdb_query.columnar.column import (
 )
 from psdb_query.columnar.decimals import Scaled
 from psdb_query.columnar.expressions.core import ColumnScope, evaluate, is_vectorizable, truth
-from psdb_query.columnar.fallback import attempt, count_kernel
+from psdb_query.columnar.fallback import UnsupportedError, attempt, count_kernel, require
 from psdb_query.columnar.nested import distinct_values
 from psdb_query.columnar.ordering import EXACT_BITS
 from psdb_query.columnar.segments import Ints, Mask, owners_of
@@ -46,6 +47,7 @@ from psdb_query.filters.build import compile_test, is_leaf, looks_at_elements, s
 from psdb_query.filters.filter import Filter, conjuncts, is_costly, walk
 from psdb_query.filters.predicates import PLAIN_NUMBERS, RELATIONS
 from psdb_query.filters.traverse import Test
+from psdb_query.filters.types import NUMBER_CODES
 from psdb_query.regex.engine import compile_regex, quick_search
 
 Match: TypeAlias = Callable[[Column, Env], Mask]
@@ -67,7 +69,7 @@ class ColumnFilter:
     def __init__(self, filter_: Filter) -> None:
         context, parts = filter_.context, conjuncts(filter_.tree)
         # An `$expr` can fail, so it must not overtake a condition that stays behind.
-        count = len(list(takewhile(_is_supported, parts)))
+        count = len(list(takewhile(is_supported, parts)))
         self._matches = _all_of([_compile(part, context) for part in paced(parts[:count], 50)])
         self.is_selective = count > 0
         rest = tree.And(tuple(parts[count:]))
@@ -78,7 +80,7 @@ class ColumnFilter:
         return documents.take(self._matches(documents, env))
 
 
-def _is_supported(root: tree.Node) -> bool:
+def is_supported(root: tree.Node) -> bool:
     for node in paced(walk(root)):
         if isinstance(node, tree.ExprNode):
             if not is_vectorizable(node.expression):
@@ -213,11 +215,8 @@ def _compile_test(node: Any, ctx: CompileContext) -> ColumnTest:
             return _conjunction(node.children, ctx)
         case tree.Size():
             return lambda values: (values.tags == ARRAY) & (values.spans()[1] == node.count)
-        case tree.ElemMatchValue():
-            each = _conjunction(node.children, ctx)
-            return lambda values: _any_element(values, each)
-        case tree.ElemMatchObject():
-            return _elem_match_object(_compile(node.child, ctx), row_test)
+        case tree.ElemMatchValue() | tree.ElemMatchObject():
+            return _elem_match(element_test(node, ctx), row_test)
     operands = node.values if isinstance(node, tree.In) else (getattr(node, "value", None),)
     kernel = _KERNELS[type(node)](node) if type(node) in _KERNELS else None
     if type(node) is tree.Regex and "plainPatterns" in ctx.disabled:
@@ -240,13 +239,27 @@ def _conjunction(nodes: Sequence[tree.Node], ctx: CompileContext) -> ColumnTest:
     return test_all
 
 
-def _elem_match_object(match: Match, row_test: Test) -> ColumnTest:
+def element_test(
+    node: tree.ElemMatchObject | tree.ElemMatchValue, ctx: CompileContext
+) -> ColumnTest:
+    """Compile `$elemMatch` for a column of elements."""
+    if isinstance(node, tree.ElemMatchValue):
+        return _conjunction(node.children, ctx)
+    match = _compile(node.child, ctx)
+
+    def test(elements: Column) -> Mask:
+        require(ARRAY not in elements.kinds)  # a nested array is matched like an object
+        return _where(elements, elements.tags == OBJECT, lambda objects: match(objects, {}))
+
+    return test
+
+
+def _elem_match(each: ColumnTest, row_test: Test) -> ColumnTest:
     def test(values: Column) -> Mask:
-        lengths, elements = values.elements()
-        if ARRAY in elements.kinds:  # a nested array is matched like an object
+        try:
+            return _any_element(values, each)
+        except UnsupportedError:
             return _each_distinct(values, row_test)
-        passed = _where(elements, elements.tags == OBJECT, lambda objects: match(objects, {}))
-        return _marked(owners_of(lengths)[passed], len(values))
 
     return test
 
@@ -282,6 +295,7 @@ def _each_distinct(values: Column, row_test: Test) -> Mask:
 
 _TEXTUAL: Final = {ObjectId: OBJECT_ID, str: STRING}
 """The types whose values compare like their dictionary entries."""
+_BINARY: Final = frozenset((Binary, bytes))
 
 
 def _on_dictionary(tag: int, test_all: Callable[[Sequence[str]], Iterable[object]]) -> Kernel:
@@ -307,6 +321,8 @@ def _compare(node: tree.Compare) -> Kernel | None:
         return _on_dictionary(
             _TEXTUAL[type(operand)], lambda all_: map(relation, all_, repeat(text))
         )
+    if type(operand) in _BINARY and node.op == "$eq":
+        return _among([operand])
     if type(operand) is Decimal128:
         number = operand.to_decimal()
         return lambda values: attempt(_compare_decimals, relation, number, values)
@@ -335,14 +351,20 @@ def _compare_collated(node: tree.Compare, collation: Collation) -> Kernel:
     return _on_dictionary(STRING, lambda all_: map(relation, repeat(0), map(compare, all_)))
 
 
+def _among(operands: list[Any]) -> Kernel:
+    """Test for equality with values of one type, which are equal only if their entries are."""
+    entries = frozenset(chain.from_iterable(Column.of(some).strings for some in chunks(operands)))
+    return _on_dictionary(
+        _TEXTUAL.get(type(operands[0]), OTHER), partial(map, entries.__contains__)
+    )
+
+
 def _membership(node: tree.In) -> Kernel | None:
     types = set(map(type, node.values))
     if node.regexes or not types:
         return None
-    if len(types) == 1 and (tag := _TEXTUAL.get(type(node.values[0]))):
-        return _on_dictionary(
-            tag, partial(map, frozenset(map(str, paced(node.values))).__contains__)
-        )
+    if types <= _BINARY or (len(types) == 1 and types <= _TEXTUAL.keys()):
+        return _among(list(node.values))
     if not types <= PLAIN_NUMBERS - {float}:
         return None
     wanted = np.array(node.values, np.int64)
@@ -364,6 +386,13 @@ def _exists(_node: tree.Exists) -> Kernel:
     return lambda values: values.tags != MISSING
 
 
+def _of_type(node: tree.Type) -> Kernel:
+    """The entry of a rare value begins with its type, which is -1 modulo 256 for `MinKey`."""
+    codes = {*node.codes, *(NUMBER_CODES if node.number else ())}
+    prefixes = tuple(f"{code & 0xFF:02x}" for code in codes)
+    return _on_dictionary(OTHER, lambda all_: [text.startswith(prefixes) for text in all_])
+
+
 def _pattern(node: tree.Regex) -> Kernel:
     compiled = compile_regex(node.pattern, node.options).core
     search, longest = quick_search(compiled.pattern, node.options)
@@ -383,4 +412,5 @@ _KERNELS: Final[dict[type, Callable[[Any], Kernel | None]]] = {
     tree.In: _membership,
     tree.Mod: _modulo,
     tree.Regex: _pattern,
+    tree.Type: _of_type,
 }

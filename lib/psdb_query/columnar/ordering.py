@@ -27,7 +27,7 @@ from psdb_query.columnar.column import (
 from psdb_query.columnar.decimals import without_decimals
 from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import distinct_rows, distinct_values
-from psdb_query.columnar.segments import Floats, Ints, first_rows
+from psdb_query.columnar.segments import Floats, Ints, first_rows, is_uniform
 from psdb_query.context import Collation
 from psdb_query.numeric import INT64_MAX, INT64_MIN
 
@@ -119,6 +119,13 @@ def compare(left: Column, right: Column) -> Ints:
     """Return -1, 0 or 1 for each row, as `psdb_base.documents.order.compare` does."""
     if not (left.kinds | right.kinds).isdisjoint(IN_HEAP):
         return _compare_shallowly(left, right)
+    if left.kinds == right.kinds == {STRING} and is_uniform(right.data):  # no ranks are needed
+        texts, codes = used_strings(left.strings, left.data)
+        other = right.strings[right.data[0]]
+        above, below = (
+            np.fromiter(map(f, paced(texts)), bool) for f in (other.__lt__, other.__gt__)
+        )
+        return np.where(above, 1, np.where(below, -1, 0))[codes]
     size = len(left)
     signs = np.zeros(size, np.int64)
     for keys in reversed(sort_keys(Column.concat([left, right]))):

@@ -6,12 +6,14 @@ and continues at the next digits, so that all errors are reported together.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Final
 
 from psdb_query.dates import calendar
 from psdb_query.dates.format import Piece, parse_format
-from psdb_query.dates.parse_state import ParsedDate, byte_string, month_number
+from psdb_query.dates.parse_state import ParsedDate, byte_string, iso_instant, month_number
 from psdb_query.dates.timezones import Zone
 from psdb_query.dates.zone_names import ParsedZone, read_zone
 
@@ -162,6 +164,9 @@ def read_date(text: str, zone: Zone, format_text: str) -> int:
 
     Raises the errors of `parse_format`, and ConversionFailure (241) for an invalid date string.
     """
+    if (regular := _regular_form(format_text)) and (match := regular[0].fullmatch(text)):
+        if (ms := iso_instant(regular[1].format(*match.groups()), zone)) is not None:
+            return ms
     pieces = parse_format(format_text, LETTERS)
     reader = _Reader(text)
     _read_pieces(reader, pieces)
@@ -170,6 +175,24 @@ def read_date(text: str, zone: Zone, format_text: str) -> int:
     char = reader.text[reader.offset : reader.offset + 1] or "\0"
     reader.parsed.check(reader.offset, char, has_date=reader.parsed.year is not None)
     return reader.parsed.instant(zone)
+
+
+@lru_cache(maxsize=64)
+def _regular_form(format_text: str) -> tuple[re.Pattern[str], str] | None:
+    """Return a pattern for the texts whose numbers have their full widths, as most do.
+
+    The second result is a template that arranges the pattern's groups as in ISO 8601.
+    """
+    pieces = parse_format(format_text, LETTERS)
+    letters = [letter for letter, _ in pieces if letter]
+    if len(set(letters)) < len(letters) or not set("Ymd") <= set(letters) <= set("YmdHMSL"):
+        return None
+    pattern = "".join(
+        f"([0-9]{{{_NUMBERS[letter][0]}}})" if letter else re.escape(literal)
+        for letter, literal in pieces
+    )
+    fields = dict.fromkeys("HMSL", "00") | {name: f"{{{at}}}" for at, name in enumerate(letters)}
+    return re.compile(pattern), "{Y}-{m}-{d}T{H}:{M}:{S}.{L}".format_map(fields)
 
 
 def _read_pieces(reader: _Reader, pieces: tuple[Piece, ...]) -> None:

@@ -6,6 +6,7 @@ parsers work on a string with one character per UTF-8 byte (`byte_string`).
 
 from __future__ import annotations
 
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from msgspec import Struct, field
@@ -24,6 +25,9 @@ MONTHS: Final = (
     "October", "November", "December",
 )  # fmt: skip
 
+_UTC_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+_EPOCH: Final = _UTC_EPOCH.replace(tzinfo=None)
+_MILLISECOND: Final = timedelta(milliseconds=1)
 _ROMAN: Final = ("i", "ii", "iii", "iv", "v", "vi", "vii", "viii", "ix", "x", "xi", "xii")
 _MONTH_NUMBERS: Final = (
     {name.lower(): n for n, name in enumerate(MONTHS, 1)}
@@ -46,6 +50,19 @@ def byte_string(text: str) -> str:
 def conversion_failure(message: str) -> MongoError:
     """Return the error that `onError` catches."""
     return MongoError(Code.CONVERSION_FAILURE, message)
+
+
+def iso_instant(text: str, zone: Zone) -> int | None:
+    """Convert a text in the form of ISO 8601. Return None if only a parser can decide its error."""
+    try:
+        time = datetime.fromisoformat(text)
+    except ValueError:
+        return None
+    if text[11:13] == "24":  # which Python accepts from version 3.14
+        return None
+    if time.tzinfo is None:
+        return zone.instant((time - _EPOCH) // _MILLISECOND)
+    return (time - _UTC_EPOCH) // _MILLISECOND if zone.is_utc else None
 
 
 class ParsedDate(Struct):

@@ -12,7 +12,7 @@ from functools import cache
 from typing import Final
 
 from psdb_query.dates import calendar
-from psdb_query.dates.parse_state import MONTHS, ParsedDate, byte_string, month_number
+from psdb_query.dates.parse_state import MONTHS, ParsedDate, byte_string, iso_instant, month_number
 from psdb_query.dates.relative import AMOUNTS, DAYS, UNITS, Relative, day_of_week
 from psdb_query.dates.timezones import Zone
 from psdb_query.dates.zone_names import read_zone
@@ -425,8 +425,8 @@ _FORMS: Final[tuple[tuple[str, _Action], ...]] = (
 )  # fmt: skip
 
 _ISO_8601: Final = re.compile(
-    r"([0-9]{4})-(1[0-2]|0[1-9])-(2[0-8]|[01][0-9])"
-    r"(?:[Tt ]([01][0-9]|2[0-3]):([0-5][0-9])(?::([0-5][0-9])(?:\.([0-9]+))?)?([Zz]?))?\Z"
+    r"[0-9]{4}-[0-9]{2}-[0-9]{2}"
+    r"(?:[T ][0-9]{2}:[0-9]{2}(?::[0-9]{2}(?:\.[0-9]+)?)?(?:Z|[+-][01][0-9]:?[0-5][0-9])?)?"
 )
 """The common ISO 8601 form, which a fast path parses without the longest-match search."""
 _STRIPPED: Final = " \t\n\r\v\f\0\xa0"
@@ -438,14 +438,8 @@ def scan_date(text: str, zone: Zone) -> int:
 
     Raises ConversionFailure (241) if the string is invalid.
     """
-    iso = _ISO_8601.match(text)
-    if iso is not None and iso[3] != "00" and (zone.is_utc or not iso[8]):
-        year, month, day, hour, minute, second, fraction, _ = iso.groups()
-        local = calendar.join(
-            int(year), int(month), int(day), int(hour or 0), int(minute or 0), int(second or 0),
-            _millisecond(fraction or "0"),
-        )  # fmt: skip
-        return local if iso[8] else zone.instant(local)
+    if _ISO_8601.fullmatch(text) and (ms := iso_instant(text, zone)) is not None:
+        return ms
     return _scan(text, zone)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from copy import copy
-from itertools import takewhile
+from itertools import compress, takewhile
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -14,7 +14,7 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import pace, paced
 from psdb_query import geo, regex
-from psdb_query.context import SCRIPT, CompileContext, Env
+from psdb_query.context import SCRIPT, CompileContext, Env, evaluate_each
 from psdb_query.dependencies import INDEPENDENT, JAVASCRIPT, RANDOM, Dependencies
 from psdb_query.filters import tree
 from psdb_query.filters.build import Match, compile_match, is_leaf
@@ -129,6 +129,8 @@ class Filter:
 
     def batch(self, documents: list[Any], env: Env) -> list[Any]:
         """Return the documents that match, in order."""
+        if self.dependencies.calls_scripts:
+            return list(compress(documents, evaluate_each(self.matches, documents, env)))
         if len(documents) < _REORDERED_BATCH_MIN or self.is_scripted or self.is_long:
             return [document for document in paced(documents) if self.matches(document, env)]
         if self._conditions is None:
@@ -147,11 +149,11 @@ class Filter:
         found = self._position(document, env)
         return None if found is False or found == NO_INDEX else str(int(found))
 
-    def with_text(self, test: Callable[[Document], bool]) -> Filter:
+    def with_text(self, test: Callable[[Document], bool], reads: frozenset[str]) -> Filter:
         """Return a copy that evaluates its `$text` condition with `test`."""
 
         def tested(node: tree.Text) -> tree.Node:
-            return replace(node, test=test)
+            return replace(node, test=test, reads=reads)
 
         return Filter(self.spec, _replaced(self.tree, tree.Text, tested), self._ctx)
 
@@ -167,11 +169,15 @@ class Filter:
         return self._paths
 
     @property
+    def read_paths(self) -> frozenset[str]:
+        """Like `paths`, but with the fields that a `$jsonSchema` names, if it reads no others."""
+        return _paths(self.tree, in_schemas=True)
+
+    @property
     def fields(self) -> frozenset[str]:
         """The top-level fields that it reads, even in a `$jsonSchema`; `""` stands for all."""
         if self._fields is None:
-            paths = _paths(self.tree, in_schemas=True)
-            self._fields = frozenset(path.partition(".")[0] for path in paths)
+            self._fields = frozenset(path.partition(".")[0] for path in self.read_paths)
         return self._fields
 
     @property
@@ -384,8 +390,11 @@ def _paths(root: tree.Node, *, in_schemas: bool = False) -> frozenset[str]:
         elif kind is tree.ExprNode:
             found |= node.expression.paths
         elif in_schemas and kind is tree.JsonSchema and node.spec.keys() <= _BY_NAME:
-            found.update(node.spec.get("required", ()), node.spec.get("properties", ()))
-        elif kind in (tree.JsonSchema, tree.Text, tree.Where):
+            names = [*node.spec.get("required", ()), *node.spec.get("properties", ())]
+            found.update(name.partition(".")[0] for name in names)
+        elif kind is tree.Text:
+            found |= node.reads
+        elif kind in (tree.JsonSchema, tree.Where):
             found.add("")
         elif kind is tree.Guard:
             found.update(node.rule.paths)

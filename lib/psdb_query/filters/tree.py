@@ -186,6 +186,7 @@ class Text(Struct, frozen=True):
     diacritic_sensitive: bool = False
     test: Callable[[Document], bool] | None = None
     """The predicate for documents, set once a text index has determined the fields to search."""
+    reads: frozenset[str] = frozenset(("",))
 
 
 class SampleRate(Struct, frozen=True):

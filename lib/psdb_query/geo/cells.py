@@ -77,6 +77,18 @@ def leaf_of(p: Vector) -> Cell:
     return face, LEVEL_MAX, i, j
 
 
+def cells_around(center: Vector, radius: float, finest: int) -> tuple[Cell, ...]:
+    """Return at most four small cells that contain a cap, or the roots if it may span faces."""
+    face, _, i, j = leaf_of(center)
+    # Within a face, each of the two angles changes at most √2 times as fast as the point moves.
+    reach = int(1.5 * radius / _QUARTER_TURN * _SIDE) + 2
+    if min(i, j) < reach or max(i, j) + reach >= _SIDE:
+        return ROOTS
+    shift = min(LEVEL_MAX, max((2 * reach).bit_length(), LEVEL_MAX - finest))
+    rows, columns = (range((at - reach) >> shift, ((at + reach) >> shift) + 1) for at in (i, j))
+    return tuple((face, LEVEL_MAX - shift, row, column) for row in rows for column in columns)
+
+
 def center_of(cell: Cell) -> Vector:
     face, level, i, j = cell
     size = 1 << level

@@ -18,7 +18,7 @@ from msgspec import Struct, field
 
 from psdb_base.scheduling.pausing import paced
 from psdb_query.geo import sphere
-from psdb_query.geo.cells import CELL_RADII, ROOTS, Cell, center_of, children_of
+from psdb_query.geo.cells import CELL_RADII, ROOTS, Cell, cells_around, center_of, children_of
 from psdb_query.geo.edge_index import Arc
 from psdb_query.geo.loops import Polygon
 from psdb_query.geo.regions import Cap
@@ -42,14 +42,16 @@ Clip: TypeAlias = Callable[[Vector, float, ClippedShape], ClippedShape]
 """Maps a cell's center and radius, and the parent's clipped shape, to the cell's clipped shape."""
 
 
-def cover(clip: Clip, whole: ClippedShape, cells_max: int, finest: int = FINEST) -> list[Cell]:
+def cover(
+    clip: Clip, whole: ClippedShape, cells_max: int, bound: tuple[Vector, float] | None
+) -> list[Cell]:
     """Return cells whose union contains a shape.
 
     Args:
         clip: Computes the part of the shape that may touch a cell.
-        whole: The entire shape, which is clipped to the root cells.
+        whole: The entire shape, which is clipped to the first cells.
         cells_max: The maximum number of cells. The six root cells may exceed it.
-        finest: The deepest level to use.
+        bound: The center and the radius of a cap that contains the shape, if one is known.
     """
     done: list[Cell] = []
     queue: deque[tuple[Cell, ClippedShape]] = deque()
@@ -61,10 +63,10 @@ def cover(clip: Clip, whole: ClippedShape, cells_max: int, finest: int = FINEST)
             else:
                 queue.append((cell, part))
 
-    add(_touched(clip, ROOTS, whole))
+    add(_touched(clip, ROOTS if bound is None else cells_around(*bound, FINEST), whole))
     while queue:
         cell, part = queue.popleft()
-        if cell[1] >= finest:
+        if cell[1] >= FINEST:
             done.append(cell)
             continue
         room = max(1, cells_max - len(done) - len(queue))
@@ -96,7 +98,7 @@ def cover_cap(cap: Cap, cells_max: int = CELLS_MAX) -> list[Cell]:
             return None
         return INSIDE if distance + radius <= reach else part
 
-    return cover(clip, cap, cells_max)
+    return cover(clip, cap, cells_max, (middle, reach) if reach < math.pi else None)
 
 
 class _Primitives(Struct):
@@ -124,7 +126,7 @@ def cover_geometry(geometry: Geometry, cells_max: int = CELLS_MAX) -> list[Cell]
                 return part  # the shape is much smaller than the cell
         return _clip_primitives(part, center, radius + _SLACK)
 
-    return cover(clip, primitives, cells_max)
+    return cover(clip, primitives, cells_max, bound)
 
 
 def _clip_primitives(primitives: _Primitives, center: Vector, reach: float) -> ClippedShape:

@@ -6,12 +6,16 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Any
 
+from msgspec import Struct
+
 from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
 from psdb_query.filters.traverse import Test, match_path
 from psdb_query.geo.geojson import has_valid_rings, on_sphere, parse_stored
 from psdb_query.geo.regions import Cap, NearPoint, Region
 from psdb_query.geo.shapes import Geometry
 from psdb_query.geo.sphere import Vector, angle, from_degrees
+from psdb_query.geo.stored_shapes import SHAPE_CACHE
 
 
 def within(region: Region) -> Test:
@@ -38,14 +42,36 @@ def intersects(region: Region) -> Test:
 def _on_sphere(value: Any, relation: Callable[[Geometry], bool]) -> bool:
     if value.__class__ is not list and value.__class__ is not dict:
         return False
-    geometry = parse_stored(value, may_cross=True)
+    if point := _usual_point(value):
+        return relation(Geometry((point,)))
+    shape = _shape_of(value)
     # A stored polygon with strict winding order never matches, nor does an out-of-range pair.
-    if geometry is None or geometry.strict:
+    if (geometry := shape.geometry) is None or geometry.strict:
         return False
-    if not (geometry.points or geometry.lines or geometry.polygons):
+    if not (geometry.points or geometry.lines or geometry.polygons) or not relation(geometry):
         return False
-    # An invalid polygon never matches. Validation is the slower test, so it comes last.
-    return relation(geometry) and (not geometry.polygons or has_valid_rings(geometry, value))
+    return shape.is_valid(value)  # validation is the slower test, so it comes last
+
+
+class _Shape(Struct):
+    """A stored value, parsed without the check for rings that cross themselves."""
+
+    geometry: Geometry | None
+    _is_valid: bool | None = None
+
+    def is_valid(self, value: Any) -> bool:
+        if self._is_valid is None:
+            self._is_valid = self.geometry is not None and has_valid_rings(self.geometry, value)
+        return self._is_valid
+
+
+def _shape_of(value: Any) -> _Shape:
+    if value.__class__ is not dict or value.get("type", "Point") == "Point":
+        return _Shape(parse_stored(value))
+    shape: _Shape | None = SHAPE_CACHE.get(source := encode(value))
+    if shape is None:
+        SHAPE_CACHE.put(source, shape := _Shape(parse_stored(value, may_cross=True)))
+    return shape
 
 
 def distance_of_value(near: NearPoint) -> Callable[[Any], float | None]:
@@ -56,8 +82,9 @@ def distance_of_value(near: NearPoint) -> Callable[[Any], float | None]:
             return None
         if near.point is not None and (point := _usual_point(value)):
             return near.distance_of_angle(angle(near.point, point))
-        geometry = parse_stored(value)
-        return None if geometry is None or geometry.strict else near.distance(geometry)
+        if (geometry := (shape := _shape_of(value)).geometry) is None or geometry.strict:
+            return None
+        return near.distance(geometry) if shape.is_valid(value) else None
 
     return distance
 

@@ -87,8 +87,13 @@ def properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
 def required_rule(spec: Document, keyword: str) -> Rule:
     names = operands.strings(spec[keyword], keyword)
 
+    plain = frozenset(name for name in names if "." not in name)
+    dotted = [name for name in names if "." in name]
+
     def check(value: Any) -> bool:
-        return value.__class__ is not dict or all(_has(value, name) for name in names)
+        if value.__class__ is not dict:
+            return True
+        return value.keys() >= plain and (not dotted or all(_has(value, name) for name in dotted))
 
     def explain(value: Any) -> Document:
         missing = sorted(name for name in names if not _has(value, name))
@@ -352,7 +357,10 @@ def _each_rule(keyword: str, schema: Schema, start: int, reason_text: str) -> Ru
             "details": schema.violations(value[index]),
         }
 
-    return Rule(keyword, lambda value: failing(value) is None, explain)
+    def check(value: Any) -> bool:
+        return value.__class__ is not list or all(map(schema.validates, paced(value[start:])))
+
+    return Rule(keyword, check, explain)
 
 
 def _tuple_rule(operand: list[Any], keyword: str, parse: Parse) -> Rule:

@@ -11,7 +11,7 @@ As in MongoDB, a projection runs in three steps, which determine the field order
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, TypeVar
 
 from msgspec import Struct
 
@@ -32,6 +32,8 @@ Trim: TypeAlias = Callable[[Document, Document, Env], Document]
 Locate: TypeAlias = Callable[[Document, Env], "str | None"]
 """Returns the array index at which the filter matched a document."""
 Apply: TypeAlias = Callable[[Document, Env], Document]
+
+Sliced = TypeVar("Sliced", list[Any], range)
 
 _FEW_ELEMENTS: Final = 32
 """So few that `paced` would not count them."""
@@ -261,7 +263,7 @@ def _slice_trim(path: tuple[str, ...], leaf: tree.Slice) -> Trim:
     return lambda _root, out, _env: trim(out, 0)
 
 
-def slice_array(array: list[Any], skip: int | None, limit: int) -> list[Any]:
+def slice_array(array: Sliced, skip: int | None, limit: int) -> Sliced:
     """Apply the `$slice` projection operator of `find`."""
     if skip is None:
         return array[:limit] if limit >= 0 else array[limit:]

@@ -242,7 +242,7 @@ class _Parser(Struct):
             )
         node = parse_elem_match(name, condition, FilterScope(self.ctx, whole=False, near=False))
         assert isinstance(node, (ElemMatchObject, ElemMatchValue))
-        add_at(parent, parts, tree.ElemMatch(node))
+        add_at(parent, parts, tree.ElemMatch(node, self.ctx))
         self.elem_match = True
 
 

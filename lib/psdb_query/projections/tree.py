@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Literal, TypeAlias
 
 from msgspec import Struct, field
 
+from psdb_query.context import CompileContext
+
 if TYPE_CHECKING:
     from psdb_query.expressions.core import Expr
     from psdb_query.filters.tree import ElemMatchObject, ElemMatchValue
@@ -39,6 +41,7 @@ class ElemMatch(Struct, frozen=True):
     """`$elemMatch`: keep the first matching element."""
 
     node: ElemMatchObject | ElemMatchValue
+    context: CompileContext
 
 
 class Positional(Struct, frozen=True):

@@ -18,7 +18,7 @@ _ATOM: Final = (
     r"[\w\s\-@:/,;=&%!<>'\"~`.]|\\[.^$*+?()\[\]{}|\\/\-dws]|\[\^?(?:\w-\w|[\w\s.@,;:/])+\]"
 )
 _TOKEN: Final = re.compile(
-    rf"(?:{_ATOM})(?:(?P<unbounded>[*+]\??)|(?P<optional>\?))?|\((?:\?:)?|\)\??|[|^$]", re.ASCII
+    rf"(?:{_ATOM})(?:(?P<unbounded>[*+]\??)|(?P<optional>\?))?|\((?:\?:)?|\)\??|[|^$]|\\b", re.ASCII
 )
 _WILDCARD: Final = ".*"
 

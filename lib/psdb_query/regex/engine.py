@@ -17,7 +17,7 @@ from psdb_base import libraries
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import off_loop, pace
 from psdb_query.regex.backtracking import longest_safe_text, without_outer_wildcards
-from psdb_query.regex.syntax import expansion, literal_text, prefix_text, translate
+from psdb_query.regex.syntax import WORD_BOUNDARY, expansion, literal_text, prefix_text, translate
 
 TIME_LIMIT_SECONDS: Final = 0.05
 """The time limit for one match on a short string that cannot pause, and so blocks the loop."""
@@ -245,7 +245,9 @@ def _compile_quick(pattern: str, options: str) -> tuple[re.Pattern[str], int] | 
         return None
     flags = re.IGNORECASE if "i" in options else re.NOFLAG
     try:
-        return re.compile(translate(pattern, options), flags), longest
+        return re.compile(
+            translate(pattern, options).replace(WORD_BOUNDARY, r"(?a:\b)"), flags
+        ), longest
     except (re.error, RecursionError):
         return None
 

@@ -95,11 +95,12 @@ _POSIX_UNICODE: Final = {
 """The POSIX classes that `(*UCP)` extends."""
 
 _WORD: Final = "A-Za-z0-9_"
+WORD_BOUNDARY: Final = f"(?-i:(?<=[{_WORD}])(?![{_WORD}])|(?<![{_WORD}])(?=[{_WORD}]))"
 _ASSERTIONS: Final[dict[str, str]] = {
-    "B": f"(?:(?<=[{_WORD}])(?=[{_WORD}])|(?<![{_WORD}])(?![{_WORD}]))",
+    "B": f"(?-i:(?<=[{_WORD}])(?=[{_WORD}])|(?<![{_WORD}])(?![{_WORD}]))",
     "R": r"(?>\r\n|[\x0A-\x0D\x85\u2028\u2029])",
     "Z": r"(?=\n?\Z)",
-    "b": f"(?:(?<=[{_WORD}])(?![{_WORD}])|(?<![{_WORD}])(?=[{_WORD}]))",
+    "b": WORD_BOUNDARY,
     "z": r"\Z",
 }
 """Replacements for escapes that are valid only outside character classes."""

@@ -1,7 +1,8 @@
-"""Projection pushdown for `$where`: a script receives only the fields that its source names.
+"""Projection pushdown for `$where` and `map`: a script receives only the fields that it names.
 
 The analysis is lexical and conservative. Every mention of the document, even in a string or in a
 nested function, must begin a chain of plain property names. Otherwise the script gets all fields.
+A name that is called may be a method, which can read any field of the object before it.
 """
 
 from __future__ import annotations
@@ -20,12 +21,14 @@ _SOURCE_CHARACTERS_MAX: Final = 4096
 _DEPTH_MAX: Final = 20
 _NAME: Final = re.compile(r"[\w$]+")
 _MENTION: Final = re.compile(r"\b(?:this|obj)\b((?:\.[A-Za-z_$][\w$]*)*)", re.ASCII)
+_CALL: Final = re.compile(r"[\s)]*(?:[(`]|\?\.|/[*/]|<!--|-->)")
+"""What follows a name that is called, or a comment that could hide that."""
 _REFLECTION: Final = re.compile(r"eval|Function|constructor|globalThis|prototype|__|\\u|[^\0-~]")
 """Ways to reach the document without a mention, and names that `_MENTION` would cut short."""
 
 
 def selection_of(script: str, stored: Document | None = None) -> Selection:
-    """Return the paths that a `$where` script may read from `this` or `obj`.
+    """Return the paths that a script may read from `this` or `obj`.
 
     `stored` has the variables of `system.js`, whose functions can also read `obj`.
     """
@@ -35,7 +38,8 @@ def selection_of(script: str, stored: Document | None = None) -> Selection:
     root: dict[str, Any] = {}
     for mention in _MENTION.finditer(source):
         parent, name = root, ""
-        for following in mention[1].split(".")[1:_DEPTH_MAX]:
+        names = mention[1].split(".")[1:_DEPTH_MAX]
+        for following in names[:-1] if _CALL.match(source, mention.end()) else names:
             if (parent := parent.setdefault(name, {})) is None:
                 break
             name = following
@@ -63,10 +67,8 @@ def selected(document: Document, selection: Selection) -> Document:
     """Return the part of an object that a selection reads."""
     if selection is None:
         return document
-    result = {}
-    for name, inner in selection.items():
-        value = document.get(name, MISSING)
-        if value is MISSING or type(value) is JavaScript:  # it may be a method, which reads more
-            return document
-        result[name] = selected(value, inner) if type(value) is dict else value
-    return result
+    return {
+        name: selected(value, inner) if type(value) is dict else value
+        for name, inner in selection.items()
+        if (value := document.get(name, MISSING)) is not MISSING
+    }

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final
 
-from psdb_base.scheduling.pausing import pace
+from psdb_base.scheduling.pausing import hold, pace
 from psdb_query.stages.meta import cut
 from psdb_query.stages.ports import Batch
 
@@ -76,6 +76,7 @@ class BatchSizer:
 
     def __init__(self) -> None:
         self._count = _FIRST_DOCUMENTS
+        self._bytes_each = 0
         self._unmeasured: list[Any] = []
 
     @property
@@ -91,6 +92,7 @@ class BatchSizer:
         while at < len(batch):
             part = batch if not at and len(batch) <= self.count else cut(batch, at, at + self.count)
             at += len(part)
+            hold(len(part) * self._bytes_each)
             yield part
 
     def observe(self, results: list[Any]) -> None:
@@ -99,5 +101,6 @@ class BatchSizer:
 
     def adapt(self, documents: int, size: int) -> None:
         """Adapt to the memory that the results of some documents take."""
+        self._bytes_each = size // max(documents, 1)
         fitting = documents * BATCH_BYTES // max(size, 1)
         self._count = max(1, min(fitting, max(self._count, _GROWTH * documents)))

@@ -54,8 +54,9 @@ class TextFields(Struct, frozen=True, dict=True):
         if not prefix or language.version > 1:  # subdocuments can override since version 2
             language = self._language_of(document, language)
         weights, parents, wildcard = self.weights, self._parents, self.weights.get(WILDCARD, 0)
-        for name, value in document.items():
-            path = prefix + name
+        names = document if wildcard or prefix else filter(self.names.__contains__, document)
+        for name in names:
+            path, value = prefix + name, document[name]
             if (wildcard or path in weights or path in parents) and name != self.override:
                 has_indexed_children = bool(wildcard) or path in parents
                 weight = weights.get(path, wildcard)
@@ -74,6 +75,13 @@ class TextFields(Struct, frozen=True, dict=True):
             for element in paced(value):
                 if type(element) is not list:
                     yield from self._value(element, path, weight, has_indexed_children, language)
+
+    @cached_property
+    def names(self) -> frozenset[str]:
+        """The top-level fields that it reads; `""` stands for all."""
+        if WILDCARD in self.weights:
+            return frozenset(("",))
+        return frozenset((self.override, *self.weights, *self._parents))
 
     @cached_property
     def _parents(self) -> frozenset[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import string
 import unicodedata
 from collections.abc import Callable, Iterator
@@ -51,6 +52,13 @@ def _finder(pattern: str) -> Callable[[str], list[str]]:
     return find
 
 
+@cache
+def _ascii_finder(pattern: str) -> Callable[[str], list[str]]:
+    """Return the same for ASCII text, where `re` and a list of letters are much faster."""
+    letters = "".join(_finder(pattern)("".join(map(chr, range(128)))))
+    return re.compile(f"[{re.escape(letters)}]+").findall
+
+
 @lru_cache(maxsize=4096)
 def is_delimiter(character: str, version: int) -> bool:
     """Return whether a character separates words in every language."""
@@ -60,9 +68,10 @@ def is_delimiter(character: str, version: int) -> bool:
 def words(text: str, language: Language) -> list[str]:
     """Split a string into words, without normalizing them."""
     if is_ascii_only(language.version):
-        find = _finder(_ASCII_ENGLISH_WORD if language.name == "english" else _ASCII_WORD)
+        pattern = _ASCII_ENGLISH_WORD if language.name == "english" else _ASCII_WORD
     else:
-        find = _finder(_ENGLISH_WORD if language.name == "english" else _WORD)
+        pattern = _ENGLISH_WORD if language.name == "english" else _WORD
+    find = (_ascii_finder if text.isascii() else _finder)(pattern)
     found: list[str] = []
     start = 0
     while (end := text.find(" ", start + PAUSE_STEPS)) >= 0:

@@ -29,6 +29,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
+from psdb_base.scheduling.pausing import CHECK, pausable
 from psdb_server import dispatch
 from psdb_server.auth.authorization import authorize, guard_cursors, is_restricted
 from psdb_server.dispatch.command import Command, Request
@@ -42,6 +43,14 @@ Run: TypeAlias = Callable[[Request], Coroutine[Any, Any, Any]]
 
 def all_commands(_command: Command) -> bool:
     return True
+
+
+@pausable
+def _evaluate_let(request: Request) -> None:
+    """Evaluate `let` while the request depends on no state, so that a long loop can pause."""
+    if request.args.get("let"):
+        CHECK.set(request.op.on_steps)  # a request that a router forwards has no check yet
+        request.node.contexts.of(request).evaluate_early()
 
 
 class Admission(Struct, frozen=True):
@@ -121,6 +130,8 @@ class MiddlewareStack:
         if enforces_auth:
             run = guard_cursors(command, run)
         checks = [step.check for step in self._admissions if step.applies_to(command)]
+        if "let" in command.field_set.by_name:
+            checks.insert(0, _evaluate_let)
         if may_name_locale(command):
             checks.insert(0, check_locales)
         if is_older:

@@ -341,9 +341,9 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         if self._was_cut_short:
             self.check()
 
-    async def yield_point(self, documents: int | None = None) -> None:
+    async def yield_point(self, documents: int | None = None, *, holds_batch: bool = False) -> None:
         """Like `pausing.yield_point`, but raise the errors of `check` after a yield."""
-        if await yield_point(documents):
+        if await yield_point(documents, holds_batch=holds_batch):
             self.yields += 1
             self._steps = 0
             self.check()

@@ -241,6 +241,14 @@ def pipeline_of(args: Document) -> list[Document]:
     return spec
 
 
+def pruning(args: Document, scripts: Scripts, op: Operation) -> list[Document]:
+    """Return a stage that keeps only the fields that `map` reads, if those are known."""
+    names = scripts.selection_of(str(args.get("map")))
+    if names is None or "pruneFields" in op.optimizations.disabled or "$" in "".join(names):
+        return []
+    return [{"$project": {"_id": not names, **dict.fromkeys(names, True)}}]
+
+
 class OutputPorts(MergePorts, Protocol):
     """The operations needed to write results to a collection."""
 

@@ -32,10 +32,10 @@ from bson.code import Code as JavaScript
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.scheduling.pausing import CHECK
-from psdb_query.context import Env
+from psdb_query.context import GATHER_CALLS, Env
 from psdb_query.describe import text_of
 from psdb_query.scripts.values import check_result_size, from_script, function_result, to_script
-from psdb_query.scripts.where_paths import selected, selection_of
+from psdb_query.scripts.where_paths import Selection, selected, selection_of
 from psdb_server.dispatch.operations import Operation
 from psdb_world.futures import retrieve_error, shield
 from psdb_world.ports import ScriptHost, ScriptSlot
@@ -89,12 +89,16 @@ class Scripts:
         self._variables = dict(map(_stored_variable, documents))
         self._stored = [(name, to_script(value)) for name, value in self._variables.items()]
 
+    def selection_of(self, source: str) -> Selection:
+        """Return the fields that a script, or a stored function that it calls, may read."""
+        return selection_of(source, self._variables)
+
     def compile_where(self, source: str) -> Callable[[Document, Env], bool]:
         """Compile `$where`: an expression, a function body, or a function that reads `this`."""
         self.used = self.may_be_slow = True
         if self._stored is None:
             self.load_stored(self.read_stored())
-        selection = selection_of(source, self._variables)
+        selection = self.selection_of(source)
 
         def match(document: Document, _env: Env) -> bool:
             answer: bool = self._call_once(
@@ -217,6 +221,7 @@ class Scripts:
         op.off_loop = True
         context = copy_context()
         context.run(CHECK.set, op.on_steps)
+        context.run(GATHER_CALLS.set, self.each)
         done = asyncio.ensure_future(slot.submit(partial(context.run, work)))
         try:
             return await op.watch(done)

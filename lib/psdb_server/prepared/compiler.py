@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, is_interruption, without_traceback
-from psdb_base.scheduling.large_requests import is_large_request
+from psdb_base.scheduling.large_requests import is_large_operand
 from psdb_base.scheduling.pausing import LARGE_BYTES, paced, pausable
 from psdb_query.context import DEFAULT_CONTEXT, CompileContext
 from psdb_query.filters import Filter, compile_filter
@@ -64,8 +64,7 @@ class Compiler:
         self._constants = context.constants  # one request's, so no cached part may have them
         self.context = replace(context, constants=None) if context.constants else context
         self._optimizations = optimizations
-        is_allowed = optimizations.allows("preparedStatements") and not is_large_request()
-        self._cache = cache if is_allowed else None
+        self._cache = cache if optimizations.allows("preparedStatements") else None
         self._settings = (
             context.collation,
             frozenset(context.variables),
@@ -85,6 +84,10 @@ class Compiler:
         scripts = self.context.javascript
         return scripts is None or not scripts.may_be_slow
 
+    def _cache_for(self, spec: Any) -> PreparedParts | None:
+        """Return None for a large part, whose key could not be built in one slice."""
+        return None if self._cache is None or is_large_operand(spec) else self._cache
+
     def _get(self, key: tuple[Any, ...]) -> Any:
         assert self._cache is not None
         found = self._cache.get(key)
@@ -95,7 +98,7 @@ class Compiler:
     @pausable
     def _part(self, kind: Any, spec: Any, build: Callable[[], T], *, has_constants: bool) -> T:
         """Return the part that was built from the same BSON, or build it."""
-        cache = self._cache
+        cache = self._cache_for(spec)
         if cache is None or len(source := bson_codec.encode({"": spec})) >= LARGE_BYTES:
             return build()
         key = kind, source, self._settings
@@ -146,16 +149,17 @@ class Compiler:
                 spec, self.context, array_filters, constants, upsert_supplied=supplied
             )
 
-        if self._cache is None or constants is not None or supplied:
+        if type(spec) is dict and not next(iter(spec), "").startswith("$"):
+            return build()  # a replacement has nothing to compile
+        cache = self._cache_for([spec, array_filters])
+        if cache is None or constants is not None or supplied:
             return build()
         if type(spec) is list:
             bound = None if array_filters else self.pipeline_update(spec)
         else:
-            bound = bind_update(self._cache, spec, self.context, array_filters)
+            bound = bind_update(cache, spec, self.context, array_filters)
         if bound is not None:
             return bound
-        if type(spec) is dict and not next(iter(spec), "").startswith("$"):
-            return build()  # a replacement has nothing to compile
         return self._part("update", [spec, array_filters], build, has_constants=True)
 
     @pausable
@@ -201,7 +205,7 @@ class Compiler:
         def build() -> Pipeline:
             return compile_pipeline(spec, self.context, database=db, collection=name, place=place)
 
-        cache, kind = self._cache, ("pipeline", db, name, place)
+        cache, kind = self._cache_for(spec), ("pipeline", db, name, place)
         if cache is None or not _are_shared(spec):
             return build()
         shapes = {at: shape for at, stage in enumerate(spec) if (shape := _match_shape(stage))}

@@ -25,8 +25,7 @@ from psdb_store.columns.cache import ColumnCache, Segment
 from psdb_store.columns.chunk import Chunk, PagedRows
 from psdb_store.columns.packing import Into, Packed, Path
 from psdb_store.pages.tables import PagedRecords
-from psdb_store.records.collection import Collection
-from psdb_store.records.record import DOCUMENT_CACHE, NOT_PLAIN, Record, documents_of
+from psdb_store.records.record import DOCUMENT_CACHE, NOT_PLAIN, Record, documents_of, peek_all
 from psdb_store.records.record_mask import UNKNOWN, VISIBLE
 from psdb_store.records.states import State, sees_latest
 
@@ -197,7 +196,7 @@ class ColumnReader:
         if records and records[0] in self._last_decoded:  # a projection reads several paths
             with suppress(KeyError):
                 return list(map(self._last_decoded.__getitem__, records))
-        is_small = _is_small(self._collection)
+        is_small = DOCUMENT_CACHE.has_room_for(self._collection.data_size_bytes)
         if names is not None and not is_small and len(records) >= _ENCODED_ROWS_MIN:
             is_plain = NOT_PLAIN not in map(_DOC, records)
             raws = with_fields(self._collection.peek_raws(records), names, is_plain=is_plain)
@@ -206,7 +205,7 @@ class ColumnReader:
         self._collection.warm(records)
         if is_small:
             return documents_of(records)
-        documents = [record.peek() for record in records]
+        documents = peek_all(records)
         self._last_decoded = dict(zip(records, documents, strict=True))
         return documents
 
@@ -215,11 +214,6 @@ class ColumnReader:
 def with_fields(raws: list[bytes], names: Iterable[str], *, is_plain: bool) -> list[bytes] | None:
     """Return documents with only some top-level fields, or None if that is unsupported."""
     return attempt(project, raws, dict.fromkeys(names), is_plain=is_plain)
-
-
-def _is_small(collection: Collection) -> bool:
-    """Return whether all decoded documents fit in a quarter of their cache, for a scan to fill."""
-    return 4 * collection.data_size_bytes <= DOCUMENT_CACHE.bytes_max
 
 
 class RecordHeap(Heap):

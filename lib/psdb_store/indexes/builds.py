@@ -188,7 +188,10 @@ async def _collect(
     `index.removed` notes the entries that go stale in a pause.
     """
     count = 0
-    for found, docs, is_long in _documents(c, rids, indexed_fields(indexes)):
+    # Unlike a write, this reports no error, whose message would quote the whole document.
+    known = [index.key_fields for index in indexes]
+    fields = None if None in known else [name for names in known for name in names or ()]
+    for found, docs, is_long in _documents(c, rids, fields):
         count += len(found)
         pace(len(found))
         for index, collected in zip(indexes, runs, strict=True):

@@ -31,7 +31,7 @@ from psdb_store.indexes.keys import NULL_KEY, KeyMaker, MultikeyPaths, make_plai
 
 declare_pure(__name__)
 
-STORED_CELLS_MAX: Final = 16
+STORED_CELLS_MAX: Final = 8
 """Maximum number of cells in the covering of a stored shape other than a point."""
 
 Cells: TypeAlias = Callable[[Any, Document], list[int]]

@@ -28,6 +28,8 @@ NOT_PLAIN: Final[Any] = object()
 
 CACHE_BYTES: Final = 32 * 1024 * 1024
 """The most BSON whose documents are cached. Removing some of them takes time linear in this."""
+CACHED_READS: Final = 512
+"""A query that reads more of a large collection decodes only its fields, and caches nothing."""
 _DECODED_RATIO: Final = 7
 """A decoded document takes 5 to 10 times the memory of its BSON."""
 _REPORTED_BYTES: Final = 64 * 1024
@@ -198,6 +200,10 @@ class DocumentCache:
     @property
     def used_bytes(self) -> int:
         return self._bytes * _DECODED_RATIO
+
+    def has_room_for(self, size_bytes: int) -> bool:
+        """Return whether a scan may fill it with a collection, which must fit in a quarter."""
+        return 4 * size_bytes <= self.bytes_max
 
     def resize(self, bytes_max: int) -> None:
         self.bytes_max = min(bytes_max // _DECODED_RATIO, CACHE_BYTES)

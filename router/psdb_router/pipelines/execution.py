@@ -127,7 +127,7 @@ class RouterPorts:
         )
 
     async def yield_point(self, documents: int | None = None) -> None:
-        await self.op.yield_point(documents)
+        await self.op.yield_point(documents, holds_batch=True)
 
     async def apply(self, work: Callable[[], T]) -> T:
         """Run `work` on the script thread if the pipeline calls JavaScript."""

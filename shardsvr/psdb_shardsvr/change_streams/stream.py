@@ -250,6 +250,12 @@ class ChangeStreamSource:
         return True
 
     @pausable
+    def _skips_key(self, change: Change) -> bool:
+        """Like `_skips`, for one change. Its images need not be built to be filtered out."""
+        may_reject = change.time > self._start_time
+        return may_reject and self._prefilter.rejects_key(change.kind, change.effect.ns, change.key)
+
+    @pausable
     def _take(self, entries: list[ParsedEntry]) -> None:
         """Queue the changes of entries, stopping at one that invalidates the stream."""
         changes: list[Change] = []
@@ -261,7 +267,7 @@ class ChangeStreamSource:
             for change in () if self._skips(entry) else entry.changes():
                 if not change.concerns(self._wanted):
                     continue
-                if change.data > self._bound:
+                if change.data > self._bound and not self._skips_key(change):
                     changes.append(change)
                 if change.invalidates(self._wanted):
                     ending = resume_tokens.invalidate_token(change.data)

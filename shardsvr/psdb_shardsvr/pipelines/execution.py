@@ -20,7 +20,13 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.pipelines.column_source import ColumnSource, may_use_columns
 from psdb_shardsvr.reads.metadata import record_meta
 from psdb_shardsvr.reads.read_plan import ReadPlan
-from psdb_store.records.record import documents_of, pieces_of
+from psdb_store.records.record import (
+    CACHED_READS,
+    DOCUMENT_CACHE,
+    documents_of,
+    peek_all,
+    pieces_of,
+)
 
 _EMPTY: Final[Document] = {}
 
@@ -64,7 +70,10 @@ async def _documents(
 ) -> AsyncIterator[Batch]:
     """Yield the input of the stages, and decode it only if they read it."""
     stages = plan.stages
-    needed = needed_paths(stages)
+    needed = needed_paths(stages[1:] if plan.nearest_first else stages)
+    if plan.nearest_first and needed is not None:  # `$geoNear` reads only the index's field
+        needed |= {plan.nearest_first[0]}
+    is_small, count = DOCUMENT_CACHE.has_room_for(plan.source.state.collection.data_size_bytes), 0
     fields = needed and {path.partition(".")[0] for path in needed}
     meta = record_meta(plan.planned, plan.running, plan.metadata) if plan.metadata else None
     async with aclosing(plan.batches(current_op)) as batches:
@@ -80,5 +89,7 @@ async def _documents(
                 for piece in pieces_of(records) if is_heavy else (records,):
                     if is_heavy and fields:
                         yield [record.excerpt(fields) for record in piece]
+                    elif fields and not is_small and (count := count + len(piece)) > CACHED_READS:
+                        yield peek_all(piece, fields)
                     else:
                         yield documents_of(piece)

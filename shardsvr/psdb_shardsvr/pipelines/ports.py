@@ -183,7 +183,7 @@ class Ports:
 
     async def yield_point(self, documents: int | None = None) -> None:
         """Count work; see `Operation.yield_point`."""
-        await self.op.yield_point(documents)
+        await self.op.yield_point(documents, holds_batch=True)
 
     async def apply(self, work: Callable[[], T]) -> T:
         """Run `work`, on the script thread if the pipeline uses JavaScript."""

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import Any, Final
+from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.mongodb_versions import LATEST, Version
+from psdb_base.scheduling.large_requests import has_at_most
 from psdb_base.scheduling.pausing import PAUSE_STEPS, TooLongError
 from psdb_query import steps
 from psdb_query.context import Collation, CompileContext
@@ -32,7 +33,7 @@ def cheap_filter(
     spec: Document, collation: Collation | None, version: Version = LATEST
 ) -> Filter | None:
     """Compile a filter, or return None unless it is valid and cheap."""
-    if not _is_short(spec):
+    if not has_at_most(_VALUES_MAX, spec):
         return None
     source = bson_codec.encode(spec) if "$expr" in spec and collation is None else b""
     if 0 < len(source) <= _REMEMBERED_BYTES_MAX:
@@ -60,19 +61,3 @@ def _compiled(spec: Document, collation: Collation | None, version: Version) -> 
     ):
         return None
     return None if compiled.is_costly or compiled.near or compiled.text else compiled
-
-
-def _is_short(spec: Document) -> bool:
-    """Return whether a filter has few values."""
-    level: list[Any] = [spec]
-    left = _VALUES_MAX
-    while level:
-        if (left := left - sum(map(len, level))) < 0:
-            return False
-        level = [
-            value
-            for each in level
-            for value in (each.values() if type(each) is dict else each)
-            if type(value) in (dict, list)
-        ]
-    return True

@@ -4,6 +4,7 @@ The query is planned without those conditions, and the full filter is then appli
 plan's results. JavaScript runs on a script thread, and any other filter pauses. Documents are
 immutable, but a record can be replaced while a batch is being filtered. Where `Execution.refreshed`
 substitutes the new version, that is filtered again, so each returned record has passed the filter.
+It is then returned even if it has changed once more, or a frequent writer could starve the query.
 """
 
 from __future__ import annotations
@@ -58,7 +59,6 @@ class ScriptedExecution:
         self._scripts = scripts
         # The plan has already applied the predicates that need an index (`$text`, `$near`).
         self._matches = query.filter.answered_by_index().matches
-        self._recheck: list[Record] = []
         self._accepted: list[Record] = []
         self._skip = query.skip
         self._remaining = query.limit
@@ -78,18 +78,26 @@ class ScriptedExecution:
         """Whether all records have been returned."""
         if self._remaining == 0:
             return True
-        return self._inner.done and not self._recheck and not self._accepted
+        return self._inner.done and not self._accepted
 
     @pausable
     async def fetch(self, op: Operation, count: int) -> list[Record]:
         """Return up to `count` records; possibly none, even though `done` is still False."""
         if not self._accepted:
-            records = self._recheck or self._inner.next_batch(self._batch_size(count))
-            self._recheck = []
+            records = self._inner.next_batch(self._batch_size(count))
             await op.yield_point(len(records))
             if records:
-                self._keep(records, await self._select(op, records))
-        return self._take_accepted(count)
+                self._accepted = kept = await self._select(op, records)
+                doubled = 2 * max(len(records), self._min_batch_size)
+                self._min_batch_size = 1 if kept else min(BATCH_SIZE_MAX, doubled)
+        wanted = self._skip + (count if self._remaining is None else min(count, self._remaining))
+        taken, self._accepted = self._accepted[:wanted], self._accepted[wanted:]
+        matches = await self._refreshed(op, taken)
+        results, self._skip = matches[self._skip :], max(0, self._skip - len(matches))
+        if self._remaining is not None:
+            self._remaining -= len(results)
+        self.returned += len(results)
+        return results
 
     def _batch_size(self, count: int) -> int:
         """Return how many candidates to filter: the number needed, or more while few match.
@@ -99,24 +107,28 @@ class ScriptedExecution:
         wanted = count if self._remaining is None else min(count, self._skip + self._remaining)
         return min(BATCH_SIZE_MAX, max(wanted, self._min_batch_size))
 
-    def _keep(self, records: list[Record], kept: list[Record]) -> None:
-        if self.query.sort is not None:
-            paths = [part.parts for part in self.query.sort.parts if part.meta is None]
-            for record in kept:
-                key_values(record.document(), paths)  # raises the errors that the sort deferred
-        self._accepted += kept
-        self._min_batch_size = (
-            1 if kept else min(BATCH_SIZE_MAX, 2 * max(len(records), self._min_batch_size))
-        )
-
     @pausable
     async def _select(self, op: Operation, records: list[Record]) -> list[Record]:
         documents, scripts = [record.document() for record in records], self._scripts
         matches, env = self._matches, self.query.env
-        if not scripts.used:
-            return list(compress(records, [matches(doc, env) for doc in paced(documents, 8)]))
-        work = partial(scripts.each, lambda doc: matches(doc, env), documents)
-        return list(compress(records, await scripts.run(op, work)))
+        if scripts.used:
+            work = partial(scripts.each, lambda doc: matches(doc, env), documents)
+            verdicts = await scripts.run(op, work)
+        else:
+            verdicts = [matches(doc, env) for doc in paced(documents, 8)]
+        if self.query.sort is not None:
+            paths = [part.parts for part in self.query.sort.parts if part.meta is None]
+            for document in compress(documents, verdicts):
+                key_values(document, paths)  # raises the errors that the sort deferred
+        return list(compress(records, verdicts))
+
+    async def _refreshed(self, op: Operation, accepted: list[Record]) -> list[Record]:
+        """Return the latest versions of accepted records, as far as those pass the filter."""
+        latest = list(filter(None, map(self._inner.refreshed, accepted)))
+        passed = set(accepted)
+        if changed := [record for record in latest if record not in passed]:
+            passed.update(await self._select(op, changed))
+        return [record for record in latest if record in passed]
 
     def matches(self, record: Record) -> bool:
         """Return whether a modified record still matches, without leaving the event loop."""
@@ -129,25 +141,6 @@ class ScriptedExecution:
     def meta(self, record: Record) -> dict[str, Any]:
         """Return the metadata of a record; see `Execution.meta`."""
         return self._inner.meta(record)
-
-    def _take_accepted(self, count: int) -> list[Record]:
-        """Return accepted records that are unchanged, and queue modified ones for a recheck."""
-        results: list[Record] = []
-        while self._accepted and len(results) < count and self._remaining != 0:
-            record = self._accepted.pop(0)
-            latest = self._inner.refreshed(record)
-            if latest is None:
-                continue
-            if latest is not record:  # the following records wait for it, to stay in order
-                self._recheck, self._accepted = [latest, *self._accepted], []
-            elif self._skip:
-                self._skip -= 1
-            else:
-                results.append(record)
-                if self._remaining is not None:
-                    self._remaining -= 1
-        self.returned += len(results)
-        return results
 
 
 class ScriptedPlan(Plan):

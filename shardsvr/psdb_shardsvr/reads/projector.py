@@ -57,7 +57,7 @@ class Projector:
     """
 
     __slots__ = (
-        "_copies", "_env", "_is_dotted", "_selected_bytes", "_selector", "is_pruning",
+        "_computes", "_copies", "_env", "_is_dotted", "_selected_bytes", "_selector", "is_pruning",
         "projection", "vectorized_bytes",
     )  # fmt: skip
 
@@ -68,9 +68,10 @@ class Projector:
         self._selector: FieldSelector | None = None
         self._selected_bytes = 0.0
         self._copies = self.is_pruning = False
+        self._computes = any(type(leaf) not in (tree.Drop, tree.Keep) for _, leaf in leaves)
         if len(leaves) > _SELECTED_FIELDS_MAX or projection.added:
             return
-        self.is_pruning = all(type(leaf) in (tree.Drop, tree.Keep) for _, leaf in leaves)
+        self.is_pruning = not self._computes
         self._copies = self.is_pruning and not self._is_dotted
         is_omitting = self._copies and projection.kind == "exclusion"
         paths = projection.removed if is_omitting else projection.paths
@@ -106,7 +107,7 @@ class Projector:
         return lambda record: selector.select_all(record.raw)
 
     def _repays_numpy(self, count: int, size: int) -> bool:
-        if count >= _RECORDS_MIN or self.projection.added:
+        if count >= _RECORDS_MIN or self._computes:
             return count >= _RECORDS_MIN
         if count >= _LARGE_RECORDS_MIN:
             return size >= self.vectorized_bytes
@@ -127,7 +128,7 @@ class Projector:
     ) -> list[bytes] | None:
         """Return the results, or None if the projection or the values are not supported."""
         projection, attempt = self.projection, columnar.fallback.attempt
-        if projection.added:
+        if self._computes:
             return attempt(self._computed, state, records)
         if not is_copyable or (kept := columnar.bson_projection.selection_of(projection)) is None:
             return None

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from psdb_base.scheduling.large_requests import is_large_request
+from psdb_base.scheduling.large_requests import is_large_operand
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Collation
 from psdb_server.dispatch.operations import Operation
@@ -54,7 +54,7 @@ class ReadSource(Struct):
         """Return the lookup for a filter, or None if it must be planned, as an invalid one must."""
         if type(hint) is QuerySettingsHint:
             return None
-        if is_large_request() or not has_lookups(self.state.collection):
+        if is_large_operand(spec) or not has_lookups(self.state.collection):
             return None
         if (lookup := bind_lookup(self.op, self.state, spec, order, hint, collation)) is not None:
             lookup.guard = self._guard()

@@ -63,7 +63,7 @@ def _is_as_good(execution: AnyExecution, statement: Statement, old: Record, new:
     Searching again instead could starve a write to a document that changes all the time.
     """
     sorter, chosen = statement.sorter, statement.filter
-    if chosen.is_scripted or chosen.near or not execution.matches(new):
+    if chosen.near or not execution.matches(new):
         return False
     if sorter is None:
         return True

@@ -371,3 +371,19 @@ def test_scripts_return_array_elements_as_doubles(db: Any, body: str, expected: 
     call = {"body": f"function(o) {{ {body} }}", "args": ["$o"], "lang": "js"}
     (row,) = db.c.aggregate([{"$project": {"r": {"$function": call}}}])
     assert repr(row["r"]) == repr(expected)
+
+
+@pytest.mark.parametrize(
+    ("body", "total"),
+    [
+        ("emit(0, this.a + this._id)", 182_400),
+        ("emit(0, this.absent === undefined ? this.s.length : 0)", 2290),
+        ("emit(0, this.hasOwnProperty('s') ? 1 : 0)", 600),
+        ("emit(0, Object.keys(this).length)", 1800),
+        ("emit(0, 2)", 1200),
+    ],
+)
+def test_map_receives_every_field_that_it_can_read(things: Any, body: str, total: int) -> None:
+    functions = {"map": f"function() {{ {body} }}", "reduce": "(k, v) => Array.sum(v)"}
+    reply = things.database.command("mapReduce", "things", out={"inline": 1}, **functions)
+    assert reply["results"] == [{"_id": 0, "value": total}]

@@ -261,3 +261,15 @@ def test_a_join_does_not_read_ahead_of_a_limit(cluster):
     assert not uses_of(cluster, "filteredHashJoin")
     counted = cluster.aggregate(*stages[:-1], {"$count": "n"}, {"$limit": 1})
     assert (counted, uses_of(cluster, "filteredHashJoin")) == ([{"n": 1}], 1)
+
+
+@pytest.mark.parametrize("cluster", [False], indirect=True)
+def test_an_unindexed_join_by_a_variable_filters_its_scan(cluster):
+    cluster.run(insert="few", documents=[{"_id": n, "v": [7, None, 8][n % 3]} for n in range(9)])
+    equal = {"$match": {"$expr": {"$eq": ["$v", "$$own"]}}}
+    for path, expected in (("$_id", [0, 3, 6]), ("$absent", [])):
+        joined = {"from": "few", "let": {"own": path}, "pipeline": [equal], "as": "j"}
+        before = uses_of(cluster, "filteredHashJoin")
+        (found,) = cluster.aggregate(ONE, {"$lookup": joined})
+        assert ids(found["j"]) == expected
+        assert uses_of(cluster, "filteredHashJoin") == before + 1

@@ -12,7 +12,9 @@ import pytest
 from psdb_base.scheduling import scheduler
 from psdb_base.scheduling.pausing import (
     CHECK,
+    HELD_BYTES_MIN,
     PAUSE_STEPS,
+    hold,
     hosted,
     in_background,
     pace,
@@ -115,12 +117,14 @@ def test_few_allocating_loops_continue_at_a_time_and_all_get_their_turn(run, can
             CHECK.set(lambda _steps: None)
             while True:
                 try:
-                    for step in range(30):
-                        machine.spend(name)
-                        pace(256, may_stop=True, allocates=True)
-                        if step > SLICE_SECONDS / UNIT:
-                            inside.add(name)
+                    hold(HELD_BYTES_MIN)
+                    inside.add(name)
+                    for _stage in range(2):
+                        for _ in range(15):
+                            machine.spend(name)
+                            pace(256, may_stop=True)
                             counts.append(len(inside))
+                        await yield_point(holds_batch=True)
                 finally:
                     inside.discard(name)
                 await yield_point(1)
@@ -134,6 +138,26 @@ def test_few_allocating_loops_continue_at_a_time_and_all_get_their_turn(run, can
         assert max(counts) == 8
         others = set(range(30)) - set(range(0, 2 * cancelled, 2))
         assert min(machine.used[name] for name in others) > 10 * SLICE_SECONDS
+
+    run(script)
+
+
+def test_a_loop_that_holds_little_needs_no_permit(run):
+    async def script(machine):
+        @pausable
+        async def loop(name, size):
+            CHECK.set(lambda _steps: None)
+            hold(size)
+            while True:
+                machine.spend(name)
+                pace(256, may_stop=True)
+
+        for name in range(9):
+            machine.start(hosted(loop(name, HELD_BYTES_MIN)))
+        machine.start(hosted(loop("small", HELD_BYTES_MIN - 1)))
+        await machine.run_for(200 * SLICE_SECONDS)
+        assert not machine.used[8]
+        assert machine.used["small"] > 10 * SLICE_SECONDS
 
     run(script)
 

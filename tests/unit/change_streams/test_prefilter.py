@@ -83,3 +83,14 @@ def test_a_rejected_event_is_dropped_without_an_error():
 def test_usual_filters_are_decided_by_the_header(stages):
     rejects = _compile(stages).prefilter.rejects
     assert (rejects("insert", "d.a"), rejects("insert", "d.b")) == (False, True)
+
+
+def test_a_parsed_change_is_rejected_by_its_key():
+    wanted = {"documentKey._id": 7, "fullDocumentBeforeChange.n": 1}
+    prefilter = _compile([{"$match": wanted}]).prefilter
+    assert prefilter.is_useful
+    assert not prefilter.rejects("update", "d.a")
+    keys = [{"_id": 7}, {"k": 1, "_id": 7.0}, None, {"_id": 8}]
+    assert [prefilter.rejects_key("update", "d.a", key) for key in keys] == [0, 0, 0, 1]
+    renamed = _compile([{"$set": {"documentKey": "$fullDocument"}}, {"$match": wanted}]).prefilter
+    assert not renamed.rejects_key("update", "d.a", {"_id": 8})

@@ -42,6 +42,7 @@ def _sum(initial, *operands):
         {"$setEquals": ["$a", "$b"]},
         {"$setIsSubset": ["$a", "$b"]},
         {"$setUnion": [[1.0], "$a", "$b"]},
+        {"$sortArray": {"input": "$a", "sortBy": -1}},
         {"$zip": {"inputs": ["$a", "$b", "$a"]}},
         _sum(0, "$$value", "$$this"),
         _sum(0.5, {"$multiply": ["$$this", "$$IDX"]}, "$$value"),

@@ -374,7 +374,7 @@ def test_a_scan_of_evicted_records_evicts_no_others():
 @pytest.mark.parametrize("seed", range(10))
 def test_unusual_records_are_read_as_they_decode(seed, monkeypatch):
     """The `z` becomes a second `a`, and `l` an array with a wrong key."""
-    monkeypatch.setattr(reader, "_is_small", lambda _collection: False)
+    monkeypatch.setattr(type(reader.DOCUMENT_CACHE), "has_room_for", lambda *_: False)
     rng = random.Random(seed)
 
     def record(rid):
@@ -397,7 +397,7 @@ def test_unusual_records_are_read_as_they_decode(seed, monkeypatch):
 
 def test_a_duplicate_field_does_not_hide_that_of_another_record(monkeypatch):
     monkeypatch.setattr(reader, "_ENCODED_ROWS_MIN", 0)
-    monkeypatch.setattr(reader, "_is_small", lambda _collection: False)
+    monkeypatch.setattr(type(reader.DOCUMENT_CACHE), "has_room_for", lambda *_: False)
     twice = encode({"a": {}, "b": {}}).replace(b"b\0", b"a\0")
     late = encode({"x": 1, "y": 1, "a": {"n": 1}})
     columns = ColumnReader(Collection("db", "c", bytes(16), {}))

@@ -85,7 +85,7 @@ async def compare(generator, documents, spec, counts, *, is_sliced):
 @pytest.mark.parametrize("seed", seeds("PSDB_COLUMN_SEEDS", 1, 12, first=1))
 def test_generated_pipelines_agree(seed, monkeypatch):
     monkeypatch.setattr(reader, "_ENCODED_ROWS_MIN", 2)
-    monkeypatch.setattr(reader, "_is_small", lambda _collection: seed % 4 > 1)
+    monkeypatch.setattr(type(reader.DOCUMENT_CACHE), "has_room_for", lambda *_: seed % 4 > 1)
     monkeypatch.setattr(column_pipeline, "_ENCODED_ROWS_MIN", 1)
     if seed % 2:  # make these small inputs take the paths of large ones
         monkeypatch.setattr(ordering, "_PIVOT_SAMPLE", 5)

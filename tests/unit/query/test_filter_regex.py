@@ -322,7 +322,8 @@ def test_any_pattern_compiles_or_is_refused(pattern: str, text: str) -> None:
     ("pattern", "length"),
     [("abc", 100_000), (r"^a\*b$", 100_000), ("a.*b", 1000), ("^[a-z]+@x", 100_000), ("a?b*", 707),
      ("^a*|b", 707), ("^(a|b)?.*c.*d", 577), ("(a)*", -1), ("(a+)+", -1), ("a{2}", -1),
-     (r"\bx", -1), ("a**", -1), ("a?" * 20, -1), ("(?=a)", -1), ("a)", -1)],
+     (r"\bx", 100_000), (r"\b+x", -1), (r"\Bx", -1),
+     ("a**", -1), ("a?" * 20, -1), ("(?=a)", -1), ("a)", -1)],
 )  # fmt: skip
 def test_plain_patterns(pattern: str, length: int) -> None:
     assert longest_safe_text(pattern, "") == length

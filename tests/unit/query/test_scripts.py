@@ -405,7 +405,8 @@ def test_where_gives_the_same_answers_with_only_the_named_fields(engine: Scripts
         "1",
     ]
     terms += ["this.hasOwnProperty('b')", "Object.keys(this.a).length", "this.a.f()", "this .b"]
-    terms += ["outer()", "library.inner()", "twice(this.b)"]
+    terms += ["outer()", "library.inner()", "twice(this.b)", "(this.a.f)()", "this.a.f /**/ ()"]
+    terms += ["this.a.f?.()", "this.a.f``", "this.a.hasOwnProperty('c')"]
     inner = JavaScript("function() { return obj.a; }")
     stored = {"inner": inner, "outer": JavaScript("inner()"), "library": {"inner": inner}}
     stored["twice"] = JavaScript("function(n) { return 2 * n; }")

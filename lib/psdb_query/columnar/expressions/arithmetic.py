@@ -11,6 +11,8 @@ from functools import partial, reduce
 from operator import add, mul, sub
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from psdb_base.former_behavior import Former
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import (
@@ -202,10 +204,19 @@ def _to_integer(tag: int, bits: int, operand: Column) -> Column:
     return Column.uniform(tag, operand.doubles().astype(np.int64))
 
 
+def _convert(expr: Expr, scope: ColumnScope) -> Column:
+    """Use the kernel of a shorthand such as `$toDouble`. It declines what `onError` would catch."""
+    operands = dict(zip(expr.argument, expr.operands, strict=True))
+    to = operands.pop("to").value
+    require(operands.keys() <= {"input", "onError"} and to in ("decimal", "double", "int", "long"))
+    return KERNELS[f"$to{to.title()}"](replace(expr, operands=(operands["input"],)), scope)
+
+
 KERNELS: Final[dict[str, Kernel]] = {
     "$abs": _null_propagating(_absolute),
     "$add": _null_propagating(_add, is_sequential=True),
     "$ceil": _null_propagating(partial(_to_integral, np.ceil)),
+    "$convert": _convert,
     "$divide": _null_propagating(_divide),
     "$floor": _null_propagating(partial(_to_integral, np.floor)),
     "$mod": _remainder,

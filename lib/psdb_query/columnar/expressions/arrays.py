@@ -37,7 +37,7 @@ from psdb_query.columnar.expressions.core import (
 )
 from psdb_query.columnar.fallback import attempt, count_kernel, require
 from psdb_query.columnar.nested import arrays, flattened
-from psdb_query.columnar.ordering import compare, extremes
+from psdb_query.columnar.ordering import compare, extremes, sort_keys
 from psdb_query.columnar.segments import (
     Ints,
     first_rows,
@@ -55,6 +55,7 @@ _REDUCE_STEPS_MAX: Final = 64
 _ROWS_PER_REDUCE_STEP: Final = 4
 _PADDING_RATIO_MAX: Final = 4
 """Arrays are sorted as the rows of a matrix, if that has at most this many cells per element."""
+_SORTED_ELEMENTS_MAX: Final = 1 << 16
 _MAPPED_VALUES_MAX: Final = 256
 """The longest array of strings or nested values that `$map` builds without checking its size."""
 
@@ -135,6 +136,14 @@ def _zip(expr: Expr, scope: ColumnScope) -> Column:
     return arrays(counts, arrays(widths, elements.take(positions.ravel())))
 
 
+def _range(*operands: Column) -> Column:
+    require(len(operands) == 2 and all(operand.kinds == {INT} for operand in operands))
+    start, end = (operand.data for operand in operands)
+    lengths = np.maximum(end - start, 0)
+    require(lengths.max() <= _MAPPED_VALUES_MAX and lengths.sum() <= ELEMENTS_MAX)
+    return arrays(lengths, Column.uniform(INT, ranges(start, lengths)))
+
+
 def _reversed(operand: Column) -> Column:
     require(operand.kinds == {ARRAY})
     lengths, elements = operand.elements()
@@ -200,6 +209,22 @@ def _sorted(source: Column, n: int, *, descending: bool) -> Column:
     keys = ~keys if descending else keys
     data = _ordered_doubles(keys) if tag == DOUBLE else keys
     return arrays(counts, Column(np.full(len(data), tag, np.uint8), data))
+
+
+def _sort_array(expr: Expr, scope: ColumnScope) -> Column:
+    source, sort_by = evaluate(expr.operands[0], scope), expr.argument["sortBy"]
+    require(source.kinds <= NULLISH | {ARRAY})
+    lengths, elements = source.elements()
+    require(0 < len(elements) <= _SORTED_ELEMENTS_MAX)
+    keys = [owners_of(lengths)]
+    for path, direction in sort_by.items() if type(sort_by) is dict else [("", sort_by)]:
+        require(direction in (1, -1))
+        values = elements
+        for name in path.split(".") if path else ():
+            require(ARRAY not in values.kinds)
+            values = values.field(name)
+        keys += [key if direction == 1 else ~key for key in sort_keys(values.null_if_missing())]
+    return arrays(lengths, elements.take(np.lexsort(keys[::-1]))).blank(nullish(source), NULL)
 
 
 def _ordered_doubles(bits: Ints) -> Ints:
@@ -387,10 +412,12 @@ KERNELS: Final[dict[str, Kernel]] = {
     "$min": strict(partial(_extreme, greatest=False)),
     "$minN": partial(_extreme_n, greatest=False),
     "$percentile": _percentile,
+    "$range": strict(_range),
     "$reduce": _reduce,
     "$reverseArray": strict(_reversed),
     "$size": strict(_size),
     "$slice": strict(_slice),
+    "$sortArray": _sort_array,
     "$stdDevPop": strict(partial(_deviation, ddof=0)),
     "$stdDevSamp": strict(partial(_deviation, ddof=1)),
     "$sum": strict(_sum),

@@ -61,7 +61,7 @@ class ColumnScope(Struct, frozen=True):
     def __len__(self) -> int:
         return len(self.documents)
 
-    def take(self, selected: Array) -> ColumnScope:
+    def take(self, selected: Array | slice) -> ColumnScope:
         variables = {name: column.take(selected) for name, column in self.variables.items()}
         return ColumnScope(self.documents.take(selected), self.env, variables)
 

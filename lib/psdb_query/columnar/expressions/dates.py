@@ -7,21 +7,31 @@ is thus a single implementation of the calendar and of formats.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
+from itertools import repeat
 from typing import Any, Final, TypeAlias
 
 from psdb_base.former_behavior import Former
 from psdb_base.numpy_import import np
-from psdb_query.columnar.column import DATE, INT, INTEGERS, LONG, NULL, NULLISH, Column
-from psdb_query.columnar.expressions.core import ColumnScope, Kernel, by_rows, evaluate, nullish
+from psdb_base.scheduling.pausing import paced
+from psdb_query.columnar.column import DATE, INT, INTEGERS, LONG, NULL, NULLISH, STRING, Column
+from psdb_query.columnar.expressions.core import (
+    ColumnScope,
+    Kernel,
+    by_rows,
+    evaluate,
+    nullish,
+    operands_of,
+)
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.nested import with_fields
+from psdb_query.columnar.nested import distinct_rows, with_fields
 from psdb_query.columnar.segments import Ints, factorize
 from psdb_query.dates.calendar import MS_DAY, MS_HOUR, MS_MINUTE
-from psdb_query.dates.format import ISO_UTC, TO_STRING_LETTERS, parse_format
-from psdb_query.dates.timezones import Zone, zone_operand
+from psdb_query.dates.format import TO_STRING_LETTERS, format_date, parse_format
+from psdb_query.dates.timezones import UTC, Zone, zone_operand
 from psdb_query.expressions.core import Expr
+from psdb_query.expressions.dates.date_strings import default_format
 
 Period: TypeAlias = Callable[[Ints], Ints]
 """Maps local times in milliseconds to numbers that are equal only if the results are."""
@@ -29,6 +39,7 @@ Period: TypeAlias = Callable[[Ints], Ints]
 _DATE_BITS: Final = 48
 """Dates within about 9,000 years of 1970 are far from any overflow."""
 _AMOUNT_BITS: Final = 24
+_FORMAT_LENGTH_MAX: Final = 256
 
 
 def _every(length: int, cycle: int | None = None) -> Period:
@@ -121,11 +132,37 @@ def _offsets(zone: Zone, instants: Ints) -> Ints:
 
 
 def _to_string(expr: Expr, scope: ColumnScope) -> Column:
-    text = _options(expr).get("format", ISO_UTC)
-    require(type(text) is str)
-    letters = sorted({letter for letter, _ in parse_format(text, TO_STRING_LETTERS) if letter})
-    require(all(letter in _OF_SPECIFIER for letter in letters))
-    return _by_period(list(dict.fromkeys(map(_OF_SPECIFIER.__getitem__, letters))), expr, scope)
+    options = _options(expr)
+    zone = zone_operand(options["timezone"]) if "timezone" in options else UTC
+    text = options.get("format", default_format(zone, expr.version))
+    require(type(text) is str and len(text) <= _FORMAT_LENGTH_MAX)
+    local, (tags, *offsets) = _local_times(expr, scope)
+    strings, absent = formatted(local, offsets, zone, text), np.flatnonzero(tags != DATE)
+    return strings.replaced(absent, by_rows(expr, scope.take(absent))) if len(absent) else strings
+
+
+def formatted(local: Ints, offsets: list[Ints], zone: Zone, text: str) -> Column:
+    """Render each specifier once for each of its periods. `offsets` is empty in UTC."""
+    pieces = parse_format(text, TO_STRING_LETTERS)
+    periods = {letter: _OF_SPECIFIER[letter](local) for letter, _ in pieces if letter}
+    require(periods)
+    groups, first = factorize([*offsets, *periods.values()], len(local))
+    instants = (local - sum(offsets))[first]
+    parts: list[Iterable[str]] = []
+    for letter, literal in pieces:
+        if not letter:
+            parts.append(repeat(literal))
+            continue
+        codes, rows = factorize([key[first] for key in (*offsets, periods[letter])], len(first))
+        texts = [format_date(ms, zone, f"%{letter}") for ms in paced(instants[rows].tolist(), 4)]
+        parts.append(map(texts.__getitem__, codes.tolist()))
+    return Column.uniform(STRING, groups, list(map("".join, zip(*parts, strict=False))))
+
+
+def _from_parts(expr: Expr, scope: ColumnScope) -> Column:
+    """Most dates are built from the parts of others, so few combinations are distinct."""
+    groups, first = distinct_rows(operands_of(expr, scope), len(scope))
+    return by_rows(expr, scope.take(first)).take(groups)
 
 
 def _truncate(expr: Expr, scope: ColumnScope) -> Column:
@@ -167,11 +204,17 @@ def _unit(expr: Expr) -> str:
 
 def _add(sign: int, expr: Expr, scope: ColumnScope) -> Column:
     unit, operands = _unit(expr), dict(zip(expr.argument, expr.operands, strict=False))
-    require(unit in _UNIT_MS)
     dates = _dates(operands["startDate"], scope)
     require(not Former.LOST_SECOND.applies(expr.version) or (dates.data >= 0).all())
     amounts = _within(evaluate(operands["amount"], scope), INTEGERS, _AMOUNT_BITS)
-    moved = Column.uniform(DATE, dates.data + sign * _UNIT_MS[unit] * amounts.data)
+    if unit in _UNIT_MS:
+        shifts = sign * _UNIT_MS[unit] * amounts.data
+    else:  # all times of a day move by the same amount
+        groups, first = factorize(
+            [dates.tags, amounts.tags, _DAY(dates.data), amounts.data], len(dates)
+        )
+        shifts = (by_rows(expr, scope.take(first)).data - dates.data[first])[groups]
+    moved = Column.uniform(DATE, dates.data + shifts)
     return moved.blank(nullish(dates) | nullish(amounts), NULL)
 
 
@@ -192,6 +235,7 @@ def _difference(expr: Expr, scope: ColumnScope) -> Column:
 KERNELS: Final[dict[str, Kernel]] = {
     "$dateAdd": partial(_add, 1),
     "$dateDiff": _difference,
+    "$dateFromParts": _from_parts,
     "$dateSubtract": partial(_add, -1),
     "$dateToParts": _to_parts,
     "$dateToString": _to_string,

@@ -2,15 +2,37 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
-from psdb_query.columnar.column import BOOL, IN_HEAP, MISSING, NUMBERS, OBJECT, OTHER, Column
+from bson.binary import OLD_BINARY_SUBTYPE
+
+from psdb_base.numpy_import import np
+from psdb_query.columnar.bson_reader import BSON_ARRAY, BSON_OBJECT, BsonValues
+from psdb_query.columnar.bson_writer import BYTES_MAX, encoded
+from psdb_query.columnar.column import (
+    BOOL,
+    IN_HEAP,
+    INT,
+    MISSING,
+    NULL,
+    NULLISH,
+    NUMBERS,
+    OBJECT,
+    OTHER,
+    Column,
+)
 from psdb_query.columnar.expressions.core import ColumnScope, Kernel, evaluate, operands_of, strict
-from psdb_query.columnar.fallback import require
-from psdb_query.columnar.nested import with_fields
+from psdb_query.columnar.fallback import UnsupportedError, require
+from psdb_query.columnar.members import Members, column_of, merged
+from psdb_query.columnar.nested import arrays, objects, with_fields
 from psdb_query.columnar.segments import factorize
 from psdb_query.describe import type_name
-from psdb_query.expressions.core import OBJECT_LITERAL, Expr
+from psdb_query.expressions.core import FIELD_PATH, OBJECT_LITERAL, Expr
+
+_BSON_STRING, _BSON_BINARY, _BSON_NULL = 0x02, 0x05, 0x0A
+_ENCODED_ROWS_MIN: Final = 8
+_ENCODED_ROWS_MAX: Final = 2048
 
 
 def _is_number(operand: Column) -> Column:
@@ -24,22 +46,86 @@ def _type(operand: Column) -> Column:
     return Column.of(list(map(type_name, operand.take(first).values()))).take(groups)
 
 
+def _in_parts(kernel: Kernel) -> Kernel:
+    """Adapt a kernel that works on BSON, of which one step may read only `BYTES_MAX`."""
+
+    def divided(expr: Expr, scope: ColumnScope, rows: int = _ENCODED_ROWS_MAX) -> Column:
+        starts = range(0, len(scope), rows)
+        try:
+            return Column.concat([kernel(expr, scope.take(slice(at, at + rows))) for at in starts])
+        except UnsupportedError:
+            require(rows > _ENCODED_ROWS_MIN)
+        return divided(expr, scope, rows // 4)
+
+    return divided
+
+
 def _merge_objects(expr: Expr, scope: ColumnScope) -> Column:
-    """Handle the usual case, in which object literals set some fields of an object."""
     require(len(expr.operands) > 1)
-    first, *literals = expr.operands
-    require(all(literal.operator == OBJECT_LITERAL for literal in literals))
-    merged = evaluate(first, scope)
-    require(merged.kinds == {OBJECT})
-    for literal in literals:
+    first, *others = expr.operands
+    if any(other.operator != OBJECT_LITERAL for other in others):
+        return _in_parts(strict(merged))(expr, scope)
+    result = evaluate(first, scope)  # the names are known, so its objects need not be read
+    require(result.kinds == {OBJECT})
+    for literal in others:
         fields = dict(zip(literal.argument, operands_of(literal, scope), strict=True))
         require(all(values.kinds.isdisjoint({MISSING, *IN_HEAP}) for values in fields.values()))
-        merged = with_fields(merged, fields)
-    return merged
+        result = with_fields(result, fields)
+    return result
+
+
+def _get_field(expr: Expr, scope: ColumnScope) -> Column:
+    name, source = expr.operands[0].value, evaluate(expr.operands[1], scope)
+    require(type(name) is str and "\0" not in name and OTHER not in source.kinds)
+    return source.field(name).blank(source.tags == NULL, NULL)
+
+
+def _set_field(expr: Expr, scope: ColumnScope) -> Column:
+    """The input must be a path, because a literal keeps the position of a missing field."""
+    name, (source, value) = expr.argument["field"], operands_of(expr, scope)
+    require(type(name) is str and type(expr.argument["input"]) is str)
+    require(source.kinds <= NULLISH | {OBJECT})
+    return with_fields(source, {name: value}).blank(source.tags != OBJECT, NULL)
+
+
+def _to_array(operand: Column) -> Column:
+    members = Members.of(operand)
+    pairs = objects({"k": members.names, "v": column_of(members.values)}, len(members.rows))
+    lengths = np.bincount(members.rows, minlength=len(operand))
+    return arrays(lengths, pairs).blank(operand.tags != OBJECT, NULL)
+
+
+def _size(expr: Expr, scope: ColumnScope, *, extra: dict[int, int]) -> Column:
+    """Read the size with which each encoded value begins. `extra` corrects it by type."""
+    values = _in_bson(expr.operands[0], scope)
+    types, buffer = values.types, values.buffer
+    require(np.isin(types, (*extra, 0, _BSON_NULL)).all())
+    # The old subtype repeats the size within its data.
+    require(OLD_BINARY_SUBTYPE not in buffer.bytes[values.offsets[types == _BSON_BINARY] + 4])
+    sizes = buffer.int32[values.offsets] + sum(more * (types == at) for at, more in extra.items())
+    return Column.uniform(INT, sizes).blank(~np.isin(types, list(extra)), NULL)
+
+
+def _in_bson(expr: Expr, scope: ColumnScope) -> BsonValues:
+    """Return an operand in BSON. A stored field is found without loading it as a column."""
+    documents = scope.documents
+    if expr.operator != FIELD_PATH or not documents.heap.is_stored:
+        return encoded(evaluate(expr, scope))
+    values = documents.heap.located(documents.data, BYTES_MAX)
+    for name in expr.argument:
+        require(BSON_ARRAY not in values.types)
+        values = values.field(name)
+    return values
 
 
 KERNELS: Final[dict[str, Kernel]] = {
+    "$binarySize": _in_parts(partial(_size, extra={_BSON_BINARY: 0, _BSON_STRING: -1})),
+    "$bsonSize": _in_parts(partial(_size, extra={BSON_OBJECT: 0})),
+    "$getField": _get_field,
     "$isNumber": strict(_is_number),
     "$mergeObjects": _merge_objects,
+    "$objectToArray": _in_parts(strict(_to_array)),
+    "$setField": _set_field,
     "$type": strict(_type),
+    "$unsetField": _set_field,
 }

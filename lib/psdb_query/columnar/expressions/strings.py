@@ -8,6 +8,7 @@ from typing import Final
 from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import (
+    DATE,
     ELEMENTS_MAX,
     INT,
     INTEGERS,
@@ -17,10 +18,16 @@ from psdb_query.columnar.column import (
     used_strings,
 )
 from psdb_query.columnar.expressions.core import ColumnScope, Kernel, evaluate, strict
+from psdb_query.columnar.expressions.dates import formatted
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.nested import arrays, distinct_rows
 from psdb_query.columnar.segments import Ints
+from psdb_query.dates.format import ISO_UTC
+from psdb_query.dates.timezones import UTC
 from psdb_query.expressions.core import Expr
+
+_DATE_BITS: Final = 45
+"""Such dates have years of four digits, so their conversion cannot fail."""
 
 
 def _texts(expr: Expr, scope: ColumnScope) -> tuple[list[str], Ints]:
@@ -35,6 +42,8 @@ def _to_string(operand: Column) -> Column:
     if operand.kinds <= INTEGERS:
         codes, first = distinct_rows([operand], len(operand))
         return Column.uniform(STRING, codes, list(map(str, operand.data[first].tolist())))
+    if operand.kinds == {DATE} and not (np.abs(operand.data) >> _DATE_BITS).any():
+        return formatted(operand.data, [], UTC, ISO_UTC)
     require(operand.kinds <= {OBJECT_ID, STRING})
     return Column.uniform(STRING, operand.data, operand.strings)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from functools import cached_property
 from typing import Any, Final
 
 from msgspec import Struct
@@ -16,7 +17,7 @@ from psdb_query.columnar.accumulators import Groups, contenders, reducer_of
 from psdb_query.columnar.column import IN_HEAP, OBJECT, Column, Heap, Names, batch_of
 from psdb_query.columnar.expressions.core import ColumnScope, evaluate, is_vectorizable
 from psdb_query.columnar.fallback import attempt, count_kernel, require
-from psdb_query.columnar.nested import distinct_rows, pruned
+from psdb_query.columnar.nested import distinct_rows, objects, pruned
 from psdb_query.columnar.ordering import collated, sort_keys
 from psdb_query.columnar.segments import Ints, factorize
 from psdb_query.columnar.stages.model import (
@@ -27,6 +28,7 @@ from psdb_query.columnar.stages.model import (
     materialized,
     stream_of,
 )
+from psdb_query.columnar.stages.pushed_rows import PushedRows, pushes_documents
 from psdb_query.context import SCRIPT, Collation
 from psdb_query.stages.batch_sizes import builds_values
 from psdb_query.stages.grouping.bucket import BucketKey
@@ -87,6 +89,13 @@ class _Results(Heap):
 class Group(ColumnStage[GroupStage]):
     _step_rows = 0
     _are_small = True
+    _pushed: PushedRows | None = None
+
+    @cached_property
+    def _pushing(self) -> list[str]:
+        """The fields whose arrays are collected in `_pushed`, as long as that exists."""
+        named = () if self.stage.partial else self.stage.accumulators.items()
+        return [name for name, accumulator in named if pushes_documents(accumulator)]
 
     @property
     def is_supported(self) -> bool:
@@ -101,15 +110,27 @@ class Group(ColumnStage[GroupStage]):
     def is_final(self) -> bool:
         """Whether results may be large or costly, so that only row code bounds their batches."""
         stage = self.stage
-        names = {accumulator.name for accumulator in stage.accumulators.values()}
+        names = {
+            each.name for name, each in stage.accumulators.items() if name not in self._pushing
+        }
         if stage.partial or stage.key.constant is not MISSING or not names <= _FIXED_SIZE:
             return True
         return not gains_from_columns(self.later, encodes=False)
 
     def run(self, source: Batches, run: Run) -> Batches:
+        if self._pushing and run.allow_disk_use and not run.is_memory_scarce:
+            self._pushed = PushedRows()
         return self.stage.aggregate(self._inputs(source, run), run, self._take, self._results)
 
     async def _results(self, table: GroupTable) -> Batches:
+        if self._pushed is not None and table.ids:
+            for slots, pushed in self._pushed.results():
+                await table.run.ports.yield_point()
+                others = _Results(table, slots)
+                names = "_id", *self.stage.accumulators
+                fields = {n: pushed if n in self._pushing else others.field(n) for n in names}
+                yield objects(fields, len(slots))
+            return
         if self.is_final or table.runs or not self._are_small:
             async for documents in table.results():
                 yield batch_of(documents)
@@ -155,24 +176,39 @@ class Group(ColumnStage[GroupStage]):
     async def _take(self, table: GroupTable, inputs: _Inputs | Batch) -> None:
         if not isinstance(inputs, _Inputs):
             self._are_small = False
+            await self._decode_pushed(table)
             await table.take(inputs)
             return
         run, groups = table.run, self._groups(table, inputs.keys)
-        accumulators = self.stage.accumulators.values()
-        for accumulator, states, values in zip(
-            accumulators, table.columns, inputs.arguments, strict=True
+        documents = None
+        for (name, accumulator), states, values in zip(
+            self.stage.accumulators.items(), table.columns, inputs.arguments, strict=True
         ):
-            if accumulator.name in VECTORIZED:
+            if self._pushed is not None and name in self._pushing:
+                documents = values
+            elif accumulator.name in VECTORIZED:
                 count_kernel(len(values))
                 reducer_of(accumulator.name, values, self.stage.collation)(states, values, groups)
                 await run.ports.yield_point(len(groups))
             else:
                 await _take_documents(accumulator, states, values, groups, run)
+        if self._pushed is not None and documents is not None:
+            fits = self._pushed.add(groups.slots[groups.of_rows], documents, run.buffer_bytes)
+            if not fits or table.exceeds_limit():  # a spill must find the states complete
+                await self._decode_pushed(table)
         are_scalars = all(c.kinds.isdisjoint(IN_HEAP) for c in (*inputs.keys, *inputs.arguments))
         self._are_small &= are_scalars
         are_small = are_scalars and not self.stage.builds_values
         if are_small and np.count_nonzero(groups.slots < groups.known) > _FEW_GROUPS:
             self._step_rows = _LONG_STEP_ROWS
+
+    async def _decode_pushed(self, table: GroupTable) -> None:
+        if (pushed := self._pushed) is not None:
+            self._pushed, states = (
+                None,
+                dict(zip(self.stage.accumulators, table.columns, strict=True)),
+            )
+            await pushed.decode_into([states[name] for name in self._pushing], table.run)
 
     @staticmethod
     def _groups(table: GroupTable, keys: list[Column]) -> Groups:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import AsyncIterator, Sequence
 from typing import Final, Generic, TypeAlias, TypeVar
 
@@ -116,6 +117,8 @@ class ColumnStage(Generic[S]):
 class ColumnTransform(ColumnStage[S]):
     """A stateless stage, so that each batch can fall back on its own."""
 
+    _rows_max = sys.maxsize
+
     def transform(self, batch: Column, env: Env) -> Column:
         raise NotImplementedError
 
@@ -129,9 +132,18 @@ class ColumnTransform(ColumnStage[S]):
                 yield result
 
     async def process(self, batch: Column, run: Run) -> Batches:
-        for part in attempt(self.split, batch) or [batch]:
+        parts = (attempt(self.split, batch) or [batch])[::-1]
+        while parts:
+            if len(part := parts.pop()) > self._rows_max:
+                starts = reversed(range(0, len(part), self._rows_max))
+                parts += [part.take(slice(at, at + self._rows_max)) for at in starts]
+                continue
             await run.ports.yield_point(len(part))
             result = attempt(self.transform, part, run.env)
+            if result is None and len(part) > DECODE_ROWS:  # it may just have exceeded a budget
+                self._rows_max = DECODE_ROWS
+                parts.append(part)
+                continue
             if result is None:
                 async for result in self.fall_back(stream_of([part]), run):
                     yield result

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from itertools import starmap
 from typing import Final
 
 from psdb_base.numpy_import import np
+from psdb_query.columnar import filters
 from psdb_query.columnar.column import ARRAY, IN_HEAP, MISSING, OBJECT, Column
 from psdb_query.columnar.expressions.core import (
     ColumnScope,
@@ -13,12 +15,12 @@ from psdb_query.columnar.expressions.core import (
     kept_elements,
 )
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.nested import with_fields
-from psdb_query.columnar.segments import owners_of
+from psdb_query.columnar.nested import arrays, with_fields
+from psdb_query.columnar.segments import owners_of, ranges
 from psdb_query.columnar.stages.model import ColumnTransform
 from psdb_query.context import Env
 from psdb_query.projections import tree
-from psdb_query.projections.execute import has_computed
+from psdb_query.projections.execute import has_computed, slice_array
 from psdb_query.stages.streaming.projection import ProjectionStage, ReplaceRootStage
 
 
@@ -27,12 +29,7 @@ class Project(ColumnTransform[ProjectionStage]):
 
     @property
     def is_supported(self) -> bool:
-        return all(
-            is_vectorizable(leaf.expression)
-            if isinstance(leaf, tree.Compute)
-            else isinstance(leaf, (tree.Drop, tree.Keep))
-            for _, leaf in self.stage.projection.leaves
-        )
+        return all(starmap(_is_supported, self.stage.projection.leaves))
 
     def transform(self, batch: Column, env: Env) -> Column:
         if self.stage.appended:
@@ -52,6 +49,11 @@ class Project(ColumnTransform[ProjectionStage]):
                     changed[name] = evaluate(child.expression, scope)
                     if self.stage.checks_expansion:  # only a nested value can grow exponentially
                         require(changed[name].kinds.isdisjoint(IN_HEAP))
+                case tree.Slice():
+                    kept.add(name)
+                    changed[name] = _sliced(objects.field(name), child)
+                case tree.ElemMatch():
+                    changed[name] = _first_match(objects.field(name), child)
                 case tree.Fields():
                     kept.add(name)
                     changed[name] = self._nested(objects.field(name), child, scope)
@@ -75,6 +77,38 @@ class Project(ColumnTransform[ProjectionStage]):
     @property
     def _is_inclusion(self) -> bool:
         return self.stage.projection.kind == "inclusion"
+
+
+def _is_supported(path: str, leaf: tree.Leaf) -> bool:
+    match leaf:
+        case tree.Compute():
+            return is_vectorizable(leaf.expression)
+        case tree.ElemMatch():
+            return filters.is_supported(leaf.node)
+        case tree.Slice():
+            return "." not in path
+    return isinstance(leaf, (tree.Drop, tree.Keep))
+
+
+def _sliced(values: Column, leaf: tree.Slice) -> Column:
+    """Apply `slice_array` to the positions of an array of each length."""
+    rows = np.flatnonzero(values.tags == ARRAY)
+    starts, lengths, elements = values.take(rows).spans()
+    distinct, codes = np.unique(lengths, return_inverse=True)
+    kept = [slice_array(range(length), leaf.skip, leaf.limit) for length in distinct.tolist()]
+    firsts, counts = (
+        np.array(part, np.int64)[codes]
+        for part in ([each.start for each in kept], list(map(len, kept)))
+    )
+    return values.replaced(rows, arrays(counts, elements.take(ranges(starts + firsts, counts))))
+
+
+def _first_match(values: Column, leaf: tree.ElemMatch) -> Column:
+    lengths, elements = values.elements()
+    matches = np.flatnonzero(filters.element_test(leaf.node, leaf.context)(elements))
+    rows, first = np.unique(owners_of(lengths)[matches], return_index=True)
+    found = arrays(np.ones_like(rows), elements.take(matches[first]))
+    return Column.filled(MISSING, len(values)).replaced(rows, found)
 
 
 class ReplaceRoot(ColumnTransform[ReplaceRootStage]):

@@ -9,11 +9,13 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.numpy_import import np
-from psdb_query.columnar.column import Column, batch_of
+from psdb_query.columnar.column import DOUBLE, Column, batch_of
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.filters import ColumnFilter
+from psdb_query.columnar.nested import objects
+from psdb_query.columnar.ordering import sorted_rows
+from psdb_query.columnar.segments import Floats
 from psdb_query.columnar.stages.model import (
-    DECODE_ROWS,
     Batches,
     ColumnStage,
     ColumnTransform,
@@ -21,7 +23,7 @@ from psdb_query.columnar.stages.model import (
     materialized,
     stream_of,
 )
-from psdb_query.context import Env
+from psdb_query.context import Env, evaluate_each
 from psdb_query.stages.model import Run, Stage
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.streaming.match import FilterStage, PrefilterStage
@@ -47,7 +49,7 @@ class Match(ColumnTransform[FilterStage]):
         matches = attempt(self.transform, batch, run.env)
         try:
             if matches is not None:
-                matches = await _matching(rest.matches, rest.paths, matches, run)
+                matches = await _matching(rest.matches, rest.read_paths, matches, run)
         except MongoError as error:
             if is_interruption(error):
                 raise
@@ -77,7 +79,7 @@ async def _matching(
     matches: Callable[[Document, Env], object], paths: frozenset[str], batch: Column, run: Run
 ) -> Column:
     def test(documents: Batch) -> list[bool]:
-        return [bool(matches(document, run.env)) for document in documents]
+        return list(map(bool, evaluate_each(matches, documents, run.env)))
 
     mask: list[bool] = []
     async for documents in materialized(stream_of([batch]), Needs(paths), run):
@@ -113,24 +115,36 @@ class Sample(ColumnStage[SampleStage]):
 
     @property
     def is_supported(self) -> bool:
-        stage = self.stage
-        is_plain = not (stage.partial or stage.merging or stage.sets_metadata)
-        return is_plain and 0 < stage.size <= DECODE_ROWS
+        return not (self.stage.merging or self.stage.sets_metadata)
 
     async def run(self, source: Batches, run: Run) -> Batches:
         generator = np.random.default_rng(int(run.ports.random() * 2**53))
-        documents: Batch = []
-        keys = np.zeros(0)
+        size, cutoff = self.stage.size, 1.0
+        kept: list[tuple[Floats, Column]] = []
         async for batch in source:
             await run.ports.yield_point(len(batch))
             self.vectorized_rows += len(batch)
-            keys = np.concatenate((keys, generator.random(len(batch))))
-            count = len(documents)
-            kept = np.sort(np.argsort(keys, kind="stable")[: self.stage.size])
-            added = self.needs.documents(batch.take(kept[kept >= count] - count))
-            documents, keys = [documents[at] for at in kept[kept < count]] + added, keys[kept]
-        if documents:
-            yield batch_of([documents[at] for at in np.argsort(keys, kind="stable")])
+            kept += self._below(cutoff, generator.random(len(batch)), batch)
+            if sum(len(keys) for keys, _ in kept) > 2 * size:
+                cutoff = np.partition(np.concatenate([keys for keys, _ in kept]), size)[size]
+                kept = [part for each in kept for part in self._below(cutoff, *each)]
+        if not kept:
+            return
+        keys = np.concatenate([keys for keys, _ in kept])
+        documents = Column.concat([rows for _, rows in kept])
+        if self.stage.partial:
+            documents = objects({"r": Column.uniform(DOUBLE, keys), "d": documents}, len(keys))
+        for rows in sorted_rows([keys.view(np.int64)], len(keys), size):
+            await run.ports.yield_point()
+            if len(rows):
+                yield documents.take(rows)
+
+    def _below(self, cutoff: float, keys: Floats, batch: Column) -> list[tuple[Floats, Column]]:
+        """Select rows by key. Computed ones are decoded, or they would retain their whole batch."""
+        rows = batch.take(is_below := keys < cutoff)
+        if not len(rows):
+            return []
+        return [(keys[is_below], rows if rows.heap.is_stored else batch_of(rows.values()))]
 
 
 STAGES: Final = {"$limit": Limit, "$match": Match, "$sample": Sample, "$skip": Skip}

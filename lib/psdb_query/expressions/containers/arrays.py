@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import MISSING
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import pace
+from psdb_base.scheduling.pausing import hold, pace
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import format_double, type_name, value_text
 from psdb_query.expressions.core import (
@@ -22,6 +22,7 @@ from psdb_query.expressions.core import (
 )
 from psdb_query.numeric import as_int32, is_number, to_double
 from psdb_query.sizes import check_array_length
+from psdb_query.steps import WORD_BYTES
 
 _RANGE_BYTES: Final = 40
 _RANGE_VALUE_BYTES: Final = 16
@@ -173,7 +174,8 @@ def _compile_range(spec: Any, ctx: CompileContext) -> Expr:
                 f"$range would use too much memory ({size_bytes} bytes) and cannot spill to disk. "
                 f"Memory limit: {_RANGE_BYTES_MAX} bytes",
             )
-        pace(len(numbers), may_stop=True, allocates=True)
+        hold(len(numbers) * WORD_BYTES)
+        pace(len(numbers), may_stop=True)
         return list(numbers)
 
     return mark_slow(derive(evaluate, operands), ctx)

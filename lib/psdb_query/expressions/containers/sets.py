@@ -5,9 +5,12 @@ Unions and intersections are sorted by value. Among equal elements of one array,
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import cache
 from itertools import chain
 from typing import Any, Final
 
+from psdb_base.documents import order
 from psdb_base.documents.native_order import comparison_keys
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.paced_sort import paced_sorted
@@ -19,6 +22,7 @@ from psdb_query.expressions.core import (
     Operator,
     commutative,
     compile_args,
+    constant,
     derive,
     is_nullish,
     null_or_raise,
@@ -47,6 +51,27 @@ def _keyed(arrays: list[list[Any]], collation: Collation | None) -> list[_Keyed]
         results.append(result)
         start += len(array)
     return results
+
+
+def _pairing(right: Expr, collation: Collation | None) -> Callable[[Any, Any], list[_Keyed]]:
+    """Return `_keyed` for an array and the value of `right`, keyed only once if constant."""
+
+    @cache
+    def known() -> _Keyed:
+        return by_order_key(right.value)
+
+    def by_order_key(array: list[Any]) -> _Keyed:
+        result: _Keyed = {}
+        for element in paced(array, 2):
+            result.setdefault(order.key(element, collation), element)
+        return result
+
+    def keyed(array: list[Any], other: list[Any]) -> list[_Keyed]:
+        if other is right.value and len(array) < len(other):
+            return [by_order_key(array), known()]
+        return _keyed([array, other], collation)
+
+    return keyed
 
 
 def _sorted_values(elements: _Keyed) -> list[Any]:
@@ -85,10 +110,11 @@ def _union(operands: list[Expr], ctx: CompileContext) -> Expr:
 
 def _intersection(operands: list[Expr], ctx: CompileContext) -> Expr:
     evaluates = [operand.evaluate for operand in operands]
-    collation = ctx.collation
+    keyed = _pairing(operands[-1] if operands else constant(None), ctx.collation)
 
     def evaluate(doc: Any, env: Env) -> Any:
-        common: list[Any] | None = None
+        values: list[Any] | None = None
+        common: _Keyed | None = None
         for read in (remaining := iter(evaluates)):
             array = read(doc, env)
             if is_nullish(array):
@@ -96,30 +122,34 @@ def _intersection(operands: list[Expr], ctx: CompileContext) -> Expr:
             if type(array) is not list:
                 error = _not_array(17047, "$setIntersection", array)
                 return null_or_raise(error, remaining, doc, env)
-            common = array if common is None else _common(*_keyed([common, array], collation))
-        return _sorted_values(*_keyed([common or []], collation))
+            if values is not None:
+                common = _common(*keyed(values, array))
+            values = array if common is None else list(common.values())
+        return _sorted_values(
+            _keyed([values or []], ctx.collation)[0] if common is None else common
+        )
 
     return derive(evaluate, operands)
 
 
-def _common(left: _Keyed, right: _Keyed) -> list[Any]:
+def _common(left: _Keyed, right: _Keyed) -> _Keyed:
     """Return the intersection, taking each element from the smaller set."""
     if len(left) > len(right):
         left, right = right, left
-    return [value for key, value in paced(left.items()) if key in right]
+    return {key: value for key, value in paced(left.items()) if key in right}
 
 
 def _compile_difference(spec: Any, ctx: CompileContext) -> Expr:
     operands = compile_args(spec, ctx, "$setDifference", 2, 2)
     read_left, read_right = operands[0].evaluate, operands[1].evaluate
-    collation = ctx.collation
+    keyed = _pairing(operands[1], ctx.collation)
 
     def evaluate(doc: Any, env: Env) -> Any:
         left, right = read_left(doc, env), read_right(doc, env)
         if is_nullish(left) or is_nullish(right):
             return None
         _check_pair("$setDifference", left, right, 17048, 17049)
-        kept, removed = _keyed([left, right], collation)
+        kept, removed = keyed(left, right)
         return [value for key, value in paced(kept.items()) if key not in removed]
 
     return derive(evaluate, operands)
@@ -139,7 +169,7 @@ def _compile_subset(spec: Any, ctx: CompileContext) -> Expr:
     operands = compile_args(spec, ctx, "$setIsSubset", 2, 2)
     first, second = operands
     read_left, read_right = first.evaluate, second.evaluate
-    collation = ctx.collation
+    keyed = _pairing(second, ctx.collation)
     codes = (17046, 17042)
     if second.is_constant and not first.is_constant:
         codes = (17046, 17311)
@@ -149,8 +179,8 @@ def _compile_subset(spec: Any, ctx: CompileContext) -> Expr:
         left = read_left(doc, env)
         right = read_right(doc, env) if type(left) is list else []
         _check_pair("$setIsSubset", left, right, *codes)
-        keys = comparison_keys(left + right, collation)
-        return set(paced(keys[len(left) :])).issuperset(paced(keys[: len(left)]))
+        subset, superset = keyed(left, right)
+        return all(map(superset.__contains__, paced(subset)))
 
     return derive(evaluate, operands)
 

@@ -8,6 +8,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
+from psdb_base.mongodb_versions import Version
 from psdb_query.context import CompileContext, Env
 from psdb_query.dates.format import ISO_LOCAL, ISO_UTC, TO_STRING_LETTERS, format_date, parse_format
 from psdb_query.dates.format_parser import LETTERS, read_date
@@ -49,6 +50,10 @@ def iso_text(ms: int) -> str:
     return format_date(ms, UTC, ISO_UTC)
 
 
+def default_format(zone: Zone, version: Version) -> str:
+    return ISO_UTC if zone.is_utc or Former.UTC_SUFFIX.applies(version) else ISO_LOCAL
+
+
 def _format_operand(value: Any, name: str, code: int, letters: str) -> str | None:
     """Validate a format operand, even if the date is null. Return None if it is nullish."""
     if is_nullish(value):
@@ -69,7 +74,6 @@ def _compile_to_string(spec: Any, ctx: CompileContext) -> Expr:
     form = operands.get("format")
     read_zone = zone_reader(operands)
     on_null = operands.get("onNull")
-    local_format = ISO_UTC if Former.UTC_SUFFIX.applies(ctx.version) else ISO_LOCAL
 
     def evaluate(doc: Any, env: Env) -> Any:
         value = date(doc, env)
@@ -83,7 +87,7 @@ def _compile_to_string(spec: Any, ctx: CompileContext) -> Expr:
         if zone is None or (text is None and form is not None):
             return None
         if text is None:
-            text = ISO_UTC if zone.is_utc else local_format
+            text = default_format(zone, ctx.version)
         return format_date(date_ms(value), zone, text)
 
     return derive(evaluate, operands.values())

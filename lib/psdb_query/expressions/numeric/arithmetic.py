@@ -36,6 +36,9 @@ from psdb_query.expressions.core import (
 )
 from psdb_query.numeric import RANKS
 
+_EXACT: Final = decimal.Context(prec=1500, traps=[])
+"""Holds every digit of a double."""
+
 
 def not_numeric(name: str, value: Any) -> MongoError:
     """Return the error for a non-numeric operand of a unary numeric operator."""
@@ -514,8 +517,7 @@ def _truncate_double(value: float, digits: int) -> float:
         return math.copysign(float(math.trunc(value)), value)
     number = decimal.Decimal(value)
     quantum = decimal.Decimal((0, (1,), -digits))
-    wide = decimal.Context(prec=1500, traps=[])
-    return float(number.quantize(quantum, decimal.ROUND_DOWN, wide))
+    return float(number.quantize(quantum, decimal.ROUND_DOWN, _EXACT))
 
 
 def _round_double(value: float, digits: int) -> float:

@@ -74,9 +74,22 @@ class CorrelatedJoin(Join):
             if self._may_cache and self._range_path and len(bound) > 1:
                 await self._count_range(bound[0])
             if self._may_cache and not self._has_index:  # a single query would read as much
-                source = self._read_all(self._prefix, self._rest)
+                source = self._read_all(self._prefix or await self._key_filter(), self._rest)
                 self._keep(await collect(source, self._run.memory_bytes))
         return await self._join_each(bound)
+
+    async def _key_filter(self) -> list[Document]:
+        """Return `_filter` for the equality, if its local value can be known in advance."""
+        stage, key = (
+            self._stage,
+            next(iter(equalities(self._conditions, "$eq", self._collation)), None),
+        )
+        if key is None or not all(each.path or each.is_constant for each in stage.let.values()):
+            return []
+        # A document without a value yields one that is not a scalar, which prevents the filter.
+        return await self._filter(
+            key.path, lambda doc: key.index_values([stage.bind(doc, self._run.env)]) or [[]]
+        )
 
     async def _count_range(self, env: Env) -> None:
         """Count the first query's index entries, because it alone can cost several full reads."""

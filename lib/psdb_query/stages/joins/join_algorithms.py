@@ -339,6 +339,26 @@ class Join:
         waiting = {at: len(first) - done for done, at in enumerate(first.values())}
         return [waiting.get(at, 0) for at in range(len(envs))]
 
+    async def _filter(
+        self, path: str, values_of: Callable[[Document], list[Any]]
+    ) -> list[Document]:
+        """Return a stage that selects the matches of all remaining documents, if those are few."""
+        context = self._context
+        # The filter would use an index that a switch excludes, or report the scan a second time.
+        if self.local is None or "indexJoin" in context.disabled or context.report_scan is not None:
+            return []
+        if "filteredHashJoin" in context.disabled:
+            return []
+        documents = await self.local.remaining(FILTERED_VALUES_MAX) or []
+        values = [value for doc in documents for value in paced(values_of(doc))]
+        if (
+            0 < len(values) <= FILTERED_VALUES_MAX
+            and all(value is None or type(value) in SCALAR_TYPES for value in values)
+            and context.uses("filteredHashJoin")
+        ):
+            return [{"$match": equals_any(path, values)}]
+        return []
+
     def _read_all(self, leading: list[Document], reader: Pipeline) -> AsyncIterator[Batch]:
         """Read the output of some stages, with only the fields that a pipeline needs."""
         projection = self._projection(reader) if self._stage.collection else []
@@ -504,7 +524,9 @@ class EqualityJoin(Join):
             return [self._cached_matches(*each) for each in zip(values, wanted, strict=True)]
         if self._mode == "hash":
             self._table = self._table or await self._scan(
-                None, self._run.memory_bytes, *await self._filter()
+                None,
+                self._run.memory_bytes,
+                *await self._filter(self._path, partial(local_values, parts=self._parts)),
             )
             if self._table is None:
                 self._mode, self.block_documents = "scan", _SCAN_BLOCK
@@ -589,24 +611,6 @@ class EqualityJoin(Join):
         """Return the position and the key of each join value in some foreign documents."""
         parts = paths.split(self._path)
         return keys_by_position(found, parts, self._collation, self._undefined_is_null)
-
-    async def _filter(self) -> list[Document]:
-        """Return a stage that selects the matches of all remaining documents, if those are few."""
-        context = self._context
-        # The filter would use an index that a switch excludes, or report the scan a second time.
-        if self.local is None or "indexJoin" in context.disabled or context.report_scan is not None:
-            return []
-        if "filteredHashJoin" in context.disabled:
-            return []
-        documents = await self.local.remaining(FILTERED_VALUES_MAX) or []
-        values = [value for doc in documents for value in paced(local_values(doc, self._parts))]
-        if (
-            0 < len(values) <= FILTERED_VALUES_MAX
-            and all(value is None or type(value) in SCALAR_TYPES for value in values)
-            and context.uses("filteredHashJoin")
-        ):
-            return [{"$match": equals_any(self._path, values)}]
-        return []
 
     async def _scan(
         self, keys: set[Any] | None, bytes_max: float, *leading: Document

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import Values, cannot_fail, values_of
-from psdb_query.context import SCRIPT, Env
+from psdb_query.context import SCRIPT, Env, evaluate_each
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import OBJECT_LITERAL, Expr, compile_expression
 from psdb_query.projection import Projection, compile_add_fields, compile_project, compile_unset
@@ -63,7 +63,7 @@ class ProjectionStage(Transform):
         """Set `placeholders`. Only the compiler may call this method."""
         apply = with_placeholders(self.projection, placeholders)
         self.placeholders = placeholders
-        self._top_level_projection = lambda batch, env: [apply(doc, env) for doc in batch]
+        self._top_level_projection = partial(evaluate_each, apply)
 
     @cached_property
     def builds_values(self) -> bool:
@@ -82,8 +82,7 @@ class ProjectionStage(Transform):
             batch = [_without(doc, name) if name in doc else doc for doc in batch]
         if self._top_level_projection is not None:
             return self._top_level_projection(batch, env)
-        apply = self.projection.apply
-        return [apply(doc, env) for doc in batch]
+        return evaluate_each(self.projection.apply, batch, env)
 
     def modified(self) -> ModifiedPaths:
         if self._modified is None:
@@ -191,8 +190,7 @@ class ReplaceRootStage(Transform):
         return SCRIPT in self.expression.variables
 
     def transform(self, batch: Batch, env: Env) -> Batch:
-        evaluate = self.expression.evaluate
-        result = [evaluate(doc, env) for doc in batch]
+        result = evaluate_each(self.expression.evaluate, batch, env)
         for doc, new_root in zip(batch, result, strict=True):
             if type(new_root) is not dict:
                 raise MongoError(

@@ -22,6 +22,7 @@ from psdb_query.stages.ports import Batch
 
 _DECISIONS: Final = {"DESCEND": "descend", "KEEP": "keep", "PRUNE": "prune"}
 """The values of the system variables that exist only in this stage."""
+_NESTED: Final = frozenset((dict, list))
 
 
 class RedactStage(Transform):
@@ -33,12 +34,9 @@ class RedactStage(Transform):
         self.expression = expression
 
     def transform(self, batch: Batch, env: Env) -> Batch:
-        result = []
-        for doc in batch:
-            kept = self._redact(doc, {**env, **_DECISIONS, "ROOT": doc})
-            if kept is not MISSING:
-                result.append(kept)
-        return result
+        scope = {**env, **_DECISIONS}
+        results = [self._redact(scope["ROOT"], scope) for scope["ROOT"] in batch]
+        return [kept for kept in results if kept is not MISSING]
 
     def _redact(self, doc: Document, env: Env) -> Any:
         """Redact a document or subdocument. Return MISSING if it is pruned."""
@@ -48,11 +46,12 @@ class RedactStage(Transform):
         if decision == "prune":
             return MISSING
         if decision == "descend":
-            result = {}
+            result = doc.copy()
             for name, value in paced(doc.items()):
-                kept = self._descend(value, env)
-                if kept is not MISSING:
-                    result[name] = kept
+                if type(value) in _NESTED:
+                    result[name] = kept = self._descend(value, env)
+                    if kept is MISSING:
+                        del result[name]
             return result
         raise MongoError(
             17053,
@@ -61,13 +60,12 @@ class RedactStage(Transform):
         )
 
     def _descend(self, value: Any, env: Env) -> Any:
-        kind = type(value)
-        if kind is dict:
+        if type(value) is dict:
             return self._redact(value, env)
-        if kind is list:
-            found = (self._descend(element, env) for element in paced(value, 3))
-            return [element for element in found if element is not MISSING]
-        return value
+        if type(value) is not list or _NESTED.isdisjoint(map(type, paced(value))):
+            return value
+        found = [self._descend(element, env) for element in paced(value, 3)]
+        return [element for element in found if element is not MISSING]
 
     def modified(self) -> ModifiedPaths:
         return REPLACED

@@ -14,7 +14,14 @@ from psdb_router.server import Router
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Request
-from psdb_server.execution.map_reduce import Job, Output, parse_output, pipeline_of, write_results
+from psdb_server.execution.map_reduce import (
+    Job,
+    Output,
+    parse_output,
+    pipeline_of,
+    pruning,
+    write_results,
+)
 
 
 async def map_reduce(request: Request[Router], placement: ChunkMap | ShardTarget) -> Document:
@@ -46,6 +53,7 @@ async def map_reduce(request: Request[Router], placement: ChunkMap | ShardTarget
     stored = run_pipeline(ports, {"aggregate": STORED_FUNCTIONS, "pipeline": [], "$db": db})
     scripts.load_stored([document async for batch in stored for document in batch])
     job = Job(scripts, request.op, args, context.collation)
+    source = source | {"pipeline": source["pipeline"] + pruning(args, scripts, request.op)}
     await job.take_all(run_pipeline(ports, source))
     if output.kind == "inline":
         return {"results": [document async for batch in job.results() for document in batch]}

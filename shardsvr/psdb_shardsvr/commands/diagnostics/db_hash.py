@@ -21,6 +21,7 @@ from psdb_shardsvr.catalog.collections import PROFILE
 from psdb_shardsvr.member import Member
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
+from psdb_store.records.record import peek_all
 
 _OF_ONE_MEMBER: Final = (PROFILE,)
 """Collections that MongoDB does not replicate, and therefore does not hash."""
@@ -40,7 +41,8 @@ async def _digest_of(op: Operation, view: ReadView, c: Collection) -> str:
         if c.is_capped:
             found += [(b"", record.raw) for record in records]
         else:
-            found += [(c.key_of(record.peek(), record.rid), record.raw) for record in records]
+            pairs = zip(peek_all(records, ["_id"]), records, strict=True)
+            found += [(c.key_of(doc, record.rid), record.raw) for doc, record in pairs]
         await op.yield_point(len(records))
     if not c.is_capped:
         found = paced_sorted(found, _first)

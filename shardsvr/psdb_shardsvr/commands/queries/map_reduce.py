@@ -8,7 +8,14 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_server.arguments.namespaces import check_collection_name
 from psdb_server.dispatch.command import Reply, Request, bind
-from psdb_server.execution.map_reduce import Job, Output, parse_output, pipeline_of, write_results
+from psdb_server.execution.map_reduce import (
+    Job,
+    Output,
+    parse_output,
+    pipeline_of,
+    pruning,
+    write_results,
+)
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.queries.aggregation import Aggregation
 from psdb_shardsvr.member import Member
@@ -31,9 +38,10 @@ async def map_reduce(request: Request[Member]) -> Reply:
     options: Document = {
         name: args[name] for name in ("bypassDocumentValidation", "collation") if args.get(name)
     }
-    source = Aggregation(request, name, pipeline_of(args), options)
-    collation = source.pipeline.context.expressions.collation
     scripts.load_stored(member.catalog.stored_functions(request.db))
+    stages = pipeline_of(args) + pruning(args, scripts, request.op)
+    source = Aggregation(request, name, stages, options)
+    collation = source.pipeline.context.expressions.collation
     job = Job(scripts, request.op, args, collation)
     if output.kind == "inline":
         await job.take_all(source.run())

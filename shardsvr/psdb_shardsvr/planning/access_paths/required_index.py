@@ -117,6 +117,7 @@ def _open_near(found: Access, query: Query) -> Stage:
     space: Space = InPlane(condition, grid_of(index.spec)) if flat else OnSphere(condition)
     target = NearTarget(
         found,
+        near.path,
         list(index.key_pattern).index(near.path),
         space,
         near.min_distance,

@@ -154,7 +154,7 @@ def candidate(query: Query, predicates: Predicates) -> Candidate:
     fields = fields_of_text(index.spec)
     search = retain(_search(node, fields))
     query.original_tree = query.filter.after_guard.tree
-    query.filter = query.filter.with_text(lambda document: fields.matches(document, search))
+    query.filter = query.filter.with_text(lambda doc: fields.matches(doc, search), fields.names)
     if any(conjunct is node for conjunct in predicates.conjuncts):
         return Candidate(_text_node(query, index, search, predicates, node))
     return Candidate(_union(query, index, search, predicates))

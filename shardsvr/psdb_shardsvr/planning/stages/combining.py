@@ -358,7 +358,7 @@ class Sort(Stage):
         env = self._env
         if self._sorter.needs_meta:
             env = {**env, META: self._child.meta(row.rid) or {}}
-        return self._sorter.key(row.document(), env)
+        return self._sorter.key(row.document() if self._sorter.reads else {}, env)
 
     @pausable
     def _ordered(self, rows: list[Record]) -> list[Record]:

@@ -29,7 +29,7 @@ from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage, c
 from psdb_store.indexes.geo import check_in_grid
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
+from psdb_store.records.record import CACHED_READS, DOCUMENT_CACHE, Record, peek_all
 from psdb_store.records.states import State
 
 _OUT_OF_GRID: Final = 16433
@@ -147,13 +147,14 @@ class NearTarget(Struct, frozen=True):
 
     Args:
         access: The index, with the bounds on its other fields.
-        field: The position of the geospatial field in the key pattern.
+        path, field: The geospatial field, and its position in the key pattern.
         space: The index's cell hierarchy.
         min_distance, max_distance: The range of distances to return.
         distance: Computes a document's distance, or None if it has no geometry in that range.
     """
 
     access: BoundedIndex
+    path: str
     field: int
     space: Space
     min_distance: float
@@ -324,7 +325,12 @@ class Nearest(Stage):
 
     def _rank(self, record: Record) -> None:
         """Queue a matching record, unless a write has moved it nearer than the last result."""
-        distance = self._target.distance(record.document())
+        is_long = self.docs_examined > CACHED_READS and self._filter is None
+        if is_long and not DOCUMENT_CACHE.has_room_for(self._collection.collection.data_size_bytes):
+            (document,) = peek_all([record], [self._target.path.partition(".")[0]])
+        else:
+            document = record.document()
+        distance = self._target.distance(document)
         if distance is None or distance < self._floor:
             return
         if self._filter is None or self._filter.matches(record):

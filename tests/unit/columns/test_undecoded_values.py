@@ -1,0 +1,142 @@
+"""Work that leaves values encoded gives the answers of row code, and decodes few documents."""
+
+import asyncio
+from collections import Counter
+
+import pytest
+from bson import Binary
+
+from psdb_base.encoding.bson_codec import encode
+from psdb_query.columnar.fallback import attempt
+from psdb_query.columnar.pipeline import ColumnPipeline, projected
+from psdb_query.columnar.stages import pushed_rows
+from psdb_query.columnar.stages.model import stream_of
+from psdb_query.context import CompileContext, make_env
+from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.projection import compile_projection
+from psdb_query.stages.model import Run
+from psdb_store.columns.reader import ColumnReader
+from support.agg_world import NOW, World, batches
+from support.analytic_queries import Generator, comparable
+from support.filter_kit import stored_batch
+
+CTX = CompileContext()
+DATA_SETS = [Generator(seed).documents(70) for seed in range(8)]
+
+
+def results(spec, documents, *, vectorized, size=25):
+    pipeline = compile_pipeline(spec, CTX, database="db", collection="c")
+    run = Run(World(), make_env(NOW))
+    parts = [stored_batch(documents[at : at + size]) for at in range(0, len(documents), size)]
+
+    async def collect():
+        if vectorized:
+            stream = ColumnPipeline(pipeline).run(stream_of(parts), run)
+        else:
+            stream = pipeline.run(batches(documents, size), run)
+        return [document async for batch in stream for document in batch]
+
+    return asyncio.run(collect())
+
+
+@pytest.fixture
+def decoded(monkeypatch):
+    """The number of records in each call that has decoded some."""
+    counts, documents = [], ColumnReader.documents
+
+    def counting(self, selected, names):
+        counts.append(len(selected))
+        return documents(self, selected, names)
+
+    monkeypatch.setattr(ColumnReader, "documents", counting)
+    return counts
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        {"a": {"$slice": 2}},
+        {"a": {"$slice": -1}, "s": 1},
+        {"w": {"$slice": [1, 5]}, "i": {"$slice": 0}, "o": 0},
+        {"a": {"$slice": [-2, 1]}, "e": {"$elemMatch": {"q": {"$gt": 0}}}},
+        {"e": {"$elemMatch": {"v": 1}}, "t": 1, "_id": 0},
+        {"a": {"$elemMatch": {"$gte": 1, "$lt": 3}}, "d": 0},
+    ],
+    ids=str,
+)
+def test_the_array_projections_of_find_agree(spec):
+    projection, vectorized = compile_projection(spec, CTX), 0
+    for documents in DATA_SETS:
+        if (raws := attempt(projected, projection, stored_batch(documents), {})) is not None:
+            vectorized += 1
+            assert raws == [encode(projection.apply(document, {})) for document in documents]
+    assert vectorized >= 3
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        {"$bsonSize": "$$ROOT"},
+        {"$binarySize": "$data"},
+        {"$objectToArray": "$counts"},
+        {"$mergeObjects": ["$counts", "$none", {"$first": "$items"}]},
+        {"$let": {"vars": {"o": {"$mergeObjects": ["$counts", "$counts"]}}, "in": "$$o.k1"}},
+        {"$sortArray": {"input": "$items", "sortBy": {"k1": -1}}},
+    ],
+    ids=str,
+)
+def test_operators_on_objects_decode_no_record(expression, decoded):
+    documents = [
+        {
+            "_id": n,
+            "data": [Binary(b"ab" * n, 5), "é" * n, None][n % 3],
+            "counts": {f"k{at}": [at] if n % 2 else n for at in range(n % 4, 0, -1)},
+            "items": [{"k1": at * n % 3, "x": {"y": n}} for at in range(1 + n % 3)],
+            "padding": "x" * 500,
+        }
+        for n in range(70)
+    ]
+    spec = [{"$project": {"v": expression}}]
+    found = results(spec, documents, vectorized=True, size=70)
+    assert not decoded or "$sortArray" in expression  # its results are decoded by this test
+    assert comparable(found) == comparable(results(spec, documents, vectorized=False))
+
+
+PUSH = {
+    "$group": {"_id": "$o.y", "n": {"$sum": 1}, "all": {"$push": "$$ROOT"}, "s": {"$last": "$s"}}
+}
+
+
+@pytest.mark.parametrize("group_bytes", [pushed_rows.BATCH_BYTES, 6000, 1])
+def test_pushed_documents_agree_whenever_they_are_decoded(group_bytes, monkeypatch):
+    monkeypatch.setattr(pushed_rows, "BATCH_BYTES", group_bytes)
+    for documents in DATA_SETS:
+        found = results([PUSH], documents, vectorized=True)
+        assert comparable(found) == comparable(results([PUSH], documents, vectorized=False))
+
+
+def test_pushed_documents_are_not_decoded_to_be_counted(decoded):
+    documents = [{"_id": n, "o": {"y": n % 9}, "s": "x" * 400} for n in range(900)]
+    spec = [PUSH, {"$group": {"_id": None, "n": {"$sum": {"$size": "$all"}}}}]
+    assert results(spec, documents, vectorized=True, size=300) == [{"_id": None, "n": 900}]
+    assert sum(decoded) < 20
+
+
+def test_a_large_sample_is_uniform_and_decodes_only_itself(decoded):
+    documents = [{"_id": n} for n in range(6000)]
+    sample = results([{"$sample": {"size": 1500}}], documents, vectorized=True, size=500)
+    ids = [document["_id"] for document in sample]
+    assert len(set(ids)) == sum(decoded) == 1500
+    assert ids != sorted(ids)
+    assert all(180 < count < 320 for count in Counter(n // 1000 for n in ids).values())
+
+
+def test_binary_values_are_compared_with_their_subtypes():
+    values = [b"a", Binary(b"a", 4), Binary(b"a", 5), Binary(b"a", 2), "a", [Binary(b"a", 4)], None]
+    documents = [{"_id": n, "v": values[n % 7]} for n in range(70)]
+    for value in values[:4]:
+        for condition in (value, {"$in": [value, b"b"]}, {"$ne": value}):
+            spec = [{"$match": {"v": condition}}]
+            found = results(spec, documents, vectorized=True, size=70)
+            assert 0 < len(found) < 70
+            assert found == results(spec, documents, vectorized=False)
