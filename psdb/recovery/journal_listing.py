@@ -22,6 +22,7 @@ from itertools import takewhile
 from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from psdb.cli.messages import print_error, print_line
 from psdb.recovery import catalog_log
@@ -180,12 +181,25 @@ def report_reach(logs: Sequence[MemberLog], program: str) -> int:
     return 1 if gaps else 0
 
 
+class Survey(Struct, frozen=True):
+    """What a caller wants of the first pass over a log, which saves it one of its own.
+
+    Attributes:
+        positions: A log notes which of these it has `reached`.
+        keeps: Selects the entries that a log has `kept`.
+        on_read: Receives the size of each segment that is read, also in later passes.
+    """
+
+    positions: Sequence[Position] = ()
+    keeps: Callable[[bytes], bool] = lambda _: False
+    on_read: Callable[[int], None] = lambda _: None
+
+
 class MemberLog:
     """The retained log of one member, which is read once here and again for its operations.
 
     Args:
         earlier: The log of another member, which supplies the entries that this one has trimmed.
-        starts: The positions at which other members' logs begin, or backups end.
 
     Attributes:
         name: That of its replica set, or else the id of its server.
@@ -193,34 +207,31 @@ class MemberLog:
         first_at, first_ms: The times of that entry.
         continued: The names of the commands that have more than one entry.
         changes: The drops and renames that it coordinates, if it is a config server.
-        reached: Those of `starts` that this log passes through.
+        reached, kept: See `Survey`.
         gap: The reason why it cannot be read to its end.
     """
 
-    def __init__(
-        self,
-        source: Source,
-        earlier: MemberLog | None,
-        starts: list[Position],
-        on_read: Callable[[int], None],
-    ) -> None:
-        self.source, self._earlier, self._on_read = source, earlier, on_read
+    def __init__(self, source: Source, earlier: MemberLog | None, survey: Survey) -> None:
+        self.source, self._earlier, self._on_read = source, earlier, survey.on_read
         self.name = source.set_name or source.member_id or source.path
         self.start: Position = earlier.start if earlier else source.start or START
         self.reached: list[Position] = []
+        self.kept: list[bytes] = []
         self.continued: set[bytes] = set()
         self.first_at, self.first_ms, self.gap = 0, 0, ""
         self.end: Position = START
         self.size = 0
-        self.changes = catalog_log.coordinated_changes(self._survey({one.index for one in starts}))
+        self.changes = catalog_log.coordinated_changes(self._survey(survey))
 
-    def _survey(self, starts: set[int]) -> Iterator[bytes]:
-        line = b""
+    def _survey(self, survey: Survey) -> Iterator[bytes]:
+        line, indexes = b"", {one.index for one in survey.positions}
         for line in self.lines():
             if not self.size:
                 self.first_at, self.first_ms = entry_times(line)
             self.size += 1
-            if entry_index(line) in starts:
+            if survey.keeps(line):
+                self.kept.append(line)
+            if entry_index(line) in indexes:
                 self.reached.append(history.position_at(line))
             if name := commands.command_of(line):
                 self.continued.add(name)
@@ -239,24 +250,16 @@ class MemberLog:
             self.gap = error.message
 
 
-def latest_logs(
-    sources: Iterable[Source],
-    positions: Iterable[Position] = (),
-    on_read: Callable[[int], None] = lambda _: None,
-) -> list[MemberLog]:
-    """Return one log of each replica set: the most recent, which has no rolled-back entries.
-
-    Args:
-        positions: Each log notes which of these it has `reached`.
-        on_read: Receives the size of each segment that a log reads, now or later.
-    """
+def latest_logs(sources: Iterable[Source], survey: Survey | None = None) -> list[MemberLog]:
+    """Return one log of each replica set: the most recent, which has no rolled-back entries."""
     sets: dict[str | Source, list[MemberLog]] = {}
     starts = {source: source.start or START for source in oldest_first(sources)}
-    wanted = [*starts.values(), *positions]
+    survey = survey or Survey()
+    survey = replace(survey, positions=[*starts.values(), *survey.positions])
     for source, start in starts.items():
         logs = sets.setdefault(source.set_name or source, [])
         earlier = next((log for log in logs if start in log.reached), None)
-        logs.append(MemberLog(source, earlier, wanted, on_read))
+        logs.append(MemberLog(source, earlier, survey))
     return [
         max(logs, key=lambda log: (not log.gap, log.end.term, log.end.index, log.size))
         for logs in sets.values()
@@ -265,19 +268,20 @@ def latest_logs(
 
 def operations_in(logs: Sequence[MemberLog]) -> list[Operation]:
     """Return the destructive commands of a deployment but its single updates, oldest first."""
-    found = operations_among(logs, _may_be_listed)
+    found = operations_among(
+        logs, lambda log: (one for one in log.lines() if _may_be_listed(one, log))
+    )
     return [one for one in found if one.name != "update" or one.documents > 1]
 
 
 def operations_among(
-    logs: Sequence[MemberLog], selects: Callable[[bytes, MemberLog], bool]
+    logs: Sequence[MemberLog], selected: Callable[[MemberLog], Iterable[bytes]]
 ) -> list[Operation]:
     """Return the destructive commands that the selected entries show, oldest first."""
     listing = _Listing([change for log in logs for change in log.changes])
     for log in logs:
-        for line in log.lines():
-            if selects(line, log):
-                listing.add(LogEntry.parse(line), log)
+        for line in selected(log):
+            listing.add(LogEntry.parse(line), log)
     listing.omit_orphans()
     return sorted(listing.operations.values(), key=lambda one: one.at)
 

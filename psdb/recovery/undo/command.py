@@ -30,7 +30,7 @@ from pymongo import MongoClient
 from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.cli.progress import Progress
 from psdb.recovery import backup_files, journal_listing
-from psdb.recovery.journal_listing import Filter, MemberLog, latest_logs
+from psdb.recovery.journal_listing import Filter, MemberLog, Survey, latest_logs
 from psdb.recovery.journals import Source, sources_in
 from psdb.recovery.times import wall_text
 from psdb.recovery.undo import names, rebuilding, server, targets
@@ -88,7 +88,7 @@ def _list(sources: list[Source], options: argparse.Namespace) -> int:
     if last < 0:
         raise ValueError("--last cannot be negative")
     with Progress(f"{_TITLE}: reading", 0) as progress:
-        logs = latest_logs(sources, on_read=progress.add)
+        logs = latest_logs(sources, Survey(on_read=progress.add))
         found = names.listed(
             logs, Filter(options.operation, options.namespace, options.minDocuments)
         )
@@ -111,11 +111,15 @@ def _read(
         index = backup_files.read_index(backup)
         members = [backup_files.read_member(Path(backup), index, one) for one in index.members]
     with Progress(f"{_TITLE}: reading", 0) as progress:
-        logs = latest_logs(sources, [one.journal.end for one in members], progress.add)
+        ends, keeps = (
+            [one.journal.end for one in members],
+            partial(names.may_begin, names.time_in(name)),
+        )
+        logs = latest_logs(sources, Survey(ends, keeps, progress.add))
         for gap in filter(None, (log.gap for log in logs)):
             raise ValueError(f"the journal cannot be read to its end: {gap}")
         mistake = Mistake(logs, names.find(logs, name))
-        with Progress(f"{_TITLE}: replaying", 0, "documents") as replaying:
+        with Progress(_TITLE, 0, "documents replayed") as replaying:
             return logs, mistake, Losses(mistake, _bases(mistake, members), replaying)
 
 
@@ -191,7 +195,7 @@ class _Undo:
         kind = "transaction" if self._mistake.is_transaction else operation.name
         say(f"Undoing the {kind} of {wall_text(operation.wall_ms)} would have this result:")
         pending = [one for one in self._rebuilt if not one.returned_as]
-        with Progress(f"{_TITLE}: comparing", 0, "documents") as progress:
+        with Progress(_TITLE, 0, "documents compared") as progress:
             tally = Tally(self._names, progress)
             for reversal in self._writer.preview(self._changes()):
                 tally.add(reversal)

@@ -77,6 +77,15 @@ class Step(NamedTuple):
     after: bytes | None
 
 
+def temporary_database() -> sqlite3.Connection:
+    """Return a database that moves to an unnamed file when it outgrows 32 MiB of memory."""
+    database = sqlite3.connect("")
+    database.executescript(
+        "PRAGMA page_size = 32768; PRAGMA cache_size = 1024; PRAGMA journal_mode = OFF"
+    )
+    return database
+
+
 def replay(
     log: MemberLog, base: Salvage | None, wanted: Wanted, renamed: Mapping[bytes, bytes], end: int
 ) -> Iterator[tuple[bytes, Iterator[Step]]]:
@@ -88,12 +97,13 @@ def replay(
         end: The index of the last entry to replay.
     """
     uuids = {uuid: uuid for uuid in wanted} | dict(renamed)
-    with closing(sqlite3.connect("")) as table:  # an empty name is a private temporary file
+    with closing(temporary_database()) as table:
         table.execute("CREATE TABLE effects (uuid, rid, idx, ord, op, by, key, old, new, diff)")
         insert = "INSERT INTO effects VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
         if base is not None:
             table.executemany(insert, _backed_up(base, wanted, uuids))
         table.executemany(insert, _logged(log, base.index if base else 0, end, wanted, uuids))
+        table.execute("CREATE INDEX by_record ON effects (uuid, rid)")
         rows = table.execute("SELECT * FROM effects ORDER BY uuid, rid, rowid")
         for (uuid, _), effects in groupby(rows, itemgetter(0, 1)):
             yield uuid, _steps(effects)

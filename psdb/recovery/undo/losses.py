@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import groupby
@@ -10,6 +9,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 import orjson
+from bson.objectid import ObjectId
 from msgspec import Struct
 
 from psdb.cli.progress import Progress
@@ -27,7 +27,15 @@ from psdb_store.files.manifest import read_manifest
 from psdb_store.log.segments import START
 from psdb_store.repair.salvage import Salvage
 
+_OBJECT_ID_FIELD: Final = b"\x07_id\0"
 _OWNERSHIP: Final = f"config.{cached.COLLECTIONS}"
+
+
+def id_of(raw: bytes) -> object:
+    """Return the `_id` of a BSON document, if possible without decoding its other fields."""
+    if raw.startswith(_OBJECT_ID_FIELD, 4):
+        return ObjectId(raw[9:21])
+    return decode(raw).get("_id")  # a measurement need not have one
 
 
 class Change(NamedTuple):
@@ -57,7 +65,7 @@ class Change(NamedTuple):
 
     @property
     def id(self) -> object:
-        return decode(next(filter(None, self.versions)))["_id"]
+        return id_of(next(filter(None, self.versions)))
 
     @property
     def key_paths(self) -> list[str]:
@@ -101,31 +109,36 @@ class Losses:
         self.unknown: Counter[bytes] = Counter()
         self.dropped = [self._definition(drops) for drops in mistake.drops.values()]
         self._only_deletes = True
-        self._table = sqlite3.connect("")  # an empty name is a private temporary file
+        self._table = history.temporary_database()
         self._table.execute("CREATE TABLE steps (uuid, id, key, ord, old, new)")
         if mistake.written:
             self._add_writes()
         if mistake.drops:
             self._add_drops()
-        self._table.execute("CREATE INDEX documents ON steps (uuid, id, ord)")
-        repeated = "SELECT 1 FROM steps GROUP BY uuid, id HAVING count(*) > 1 LIMIT 1"
-        self.has_intermediate_versions = bool(self._table.execute(repeated).fetchall())
+        self.has_intermediate_versions = self._sort()
 
     def close(self) -> None:
         self._table.close()
 
-    def changes(self, collections: Iterable[bytes]) -> Iterator[Change]:
-        """Yield the changes of some collections in the order in which to reverse them.
+    def _sort(self) -> bool:
+        """List the documents in the order in which to reverse them. Return whether any repeats.
 
         That is the newest first, since an older version may need a unique key that a newer one
         holds. Deleted documents cannot conflict with each other, and keep their natural order.
         """
+        self._table.execute("CREATE INDEX by_document ON steps (uuid, id, ord)")
+        self._table.execute(
+            "CREATE TABLE documents AS SELECT uuid, id, count(*) AS steps FROM steps "  # noqa: S608
+            f"GROUP BY uuid, id ORDER BY max(ord) {'ASC' if self._only_deletes else 'DESC'}"
+        )
+        return bool(self._table.execute("SELECT 1 FROM documents WHERE steps > 1").fetchone())
+
+    def changes(self, collections: Iterable[bytes]) -> Iterator[Change]:
+        """Yield the changes of some collections in the order in which to reverse them."""
         uuids = ", ".join(f"x'{uuid.hex()}'" for uuid in collections)
-        direction = "ASC" if self._only_deletes else "DESC"
         rows = self._table.execute(
-            f"SELECT uuid, id, key, ord, old, new FROM steps JOIN ("  # noqa: S608 -- only hex digits
-            f"SELECT uuid, id, max(ord) AS last FROM steps WHERE uuid IN ({uuids}) GROUP BY 1, 2"
-            f") USING (uuid, id) ORDER BY last {direction}, uuid, id, ord"
+            "SELECT uuid, id, key, ord, old, new FROM documents CROSS JOIN steps "  # noqa: S608
+            f"USING (uuid, id) WHERE documents.uuid IN ({uuids}) ORDER BY documents.rowid, ord"
         )
         for (uuid, identity), steps in groupby(rows, itemgetter(0, 1)):
             # Each shard can have a document with this `_id`, and one document can change shards.
@@ -139,8 +152,8 @@ class Losses:
             yield from found
 
     def _store(self, uuid: bytes, step: Step) -> None:
-        identifier = decode(step.before or step.after or b"").get("_id")
-        row = uuid, order.key(identifier), step.key, step.order, step.before, step.after
+        identity = order.key(id_of(step.before or step.after or b""))
+        row = uuid, identity, step.key, step.order, step.before, step.after
         self._table.execute("INSERT INTO steps VALUES (?, ?, ?, ?, ?, ?)", row)
         self._only_deletes &= step.after is None
 

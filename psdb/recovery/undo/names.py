@@ -35,7 +35,9 @@ def name_of(operation: Operation) -> str:
 def listed(logs: Sequence[MemberLog], wanted: Filter) -> list[Operation]:
     """Return the operations that match a filter and may have destroyed something, oldest first."""
     if wanted.documents_min is not None and wanted.documents_min <= 1:
-        found = journal_listing.operations_among(logs, _may_destroy)
+        found = journal_listing.operations_among(
+            logs, lambda log: filter(_may_destroy, log.lines())
+        )
     else:
         found = journal_listing.operations_in(logs)
     return [
@@ -46,7 +48,7 @@ def listed(logs: Sequence[MemberLog], wanted: Filter) -> list[Operation]:
     ]
 
 
-def _may_destroy(line: bytes, _log: MemberLog) -> bool:
+def _may_destroy(line: bytes) -> bool:
     changes_records = b'{"op":"u"' in line or b'{"op":"d"' in line
     return changes_records or is_catalog(line) or may_concern_orphans(line)
 
@@ -72,26 +74,27 @@ def time_in(name: str) -> Limit:
         ) from None
 
 
+def may_begin(time: Limit, line: bytes) -> bool:
+    """Return whether `find` needs an entry."""
+    at, wall_ms = entry_times(line)
+    if not time.excludes(at, wall_ms):
+        return False
+    if is_catalog(line):  # only the shards' later entries show what a coordinated change has done
+        return True
+    if time.is_wall:
+        return wall_ms == time.value
+    return span_of(line).first == time.value or _COMMIT_TIME % divmod(time.value, 1 << 32) in line
+
+
 def find(logs: Sequence[MemberLog], name: str) -> Operation:
     """Return the operation with a name or time. Raises ValueError unless there is exactly one.
 
-    Only its identity and time are complete, because its later entries are not read.
+    The logs have kept the entries that `may_begin` it. Its counts therefore are not complete.
     """
     time = time_in(name)
-    commit = _COMMIT_TIME % divmod(time.value, 1 << 32)
-
-    def may_begin_it(line: bytes, _log: MemberLog) -> bool:
-        at, wall_ms = entry_times(line)
-        if not time.excludes(at, wall_ms):
-            return False
-        if time.is_wall:
-            return wall_ms == time.value or is_catalog(line)
-        # A coordinated rename is known only from the shards' entries, which come later.
-        return span_of(line).first == time.value or commit in line or is_catalog(line)
-
     found = [
         one
-        for one in journal_listing.operations_among(logs, may_begin_it)
+        for one in journal_listing.operations_among(logs, lambda log: log.kept)
         if time.is_time_of(one.at, one.at, one.wall_ms)
         if name_of(one) == name or not _NAME.fullmatch(name)
     ]

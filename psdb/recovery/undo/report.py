@@ -131,6 +131,7 @@ class Report(Tally):
 
     def print_results(self, connection: list[str]) -> None:
         """`connection` has the flags with which `psdb import` reaches the server."""
+        say("Result:")
         self.print(with_examples=False)
         for text in self._notes:
             say(text)

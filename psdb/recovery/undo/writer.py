@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final, TypeAlias, TypeVar
@@ -14,7 +15,7 @@ from pymongo.errors import OperationFailure, WriteConcernError, WriteError
 from pymongo.write_concern import WriteConcern
 
 from psdb.cli.messages import error_summary
-from psdb.recovery.undo.losses import Change
+from psdb.recovery.undo.losses import Change, id_of
 from psdb.recovery.undo.reversal import CONDITION_FAILED, Reversal, reverse, statement
 from psdb.recovery.undo.targets import Target
 from psdb.tools.transfer.raw_documents import encode_document, raw_document
@@ -63,28 +64,31 @@ class Writer:
                 around in an order that no sequence of single writes reverses.
         """
         blocked: list[Reversal] = []
-        for batch in batches(changes):
-            for one in self._undo_batch(batch):
-                (blocked.append if may_cycle and one.obstacle == _DUPLICATE else report)(one)
+        for one in self._undo(changes):
+            (blocked.append if may_cycle and one.obstacle == _DUPLICATE else report)(one)
         while blocked:
-            retried = [
-                one
-                for batch in batches(one.change for one in blocked)
-                for one in self._undo_batch(batch)
-            ]
-            blocked = [one for one in retried if one.obstacle == _DUPLICATE]
-            for one in retried:
-                if one.obstacle != _DUPLICATE:
-                    report(one)
+            retried, blocked = blocked, []
+            for one in self._undo(one.change for one in retried):
+                (blocked.append if one.obstacle == _DUPLICATE else report)(one)
             if len(blocked) == len(retried):
                 break
         for one in self._in_transaction(blocked) if blocked else ():
             report(one)
 
-    def _undo_batch(self, changes: list[Change]) -> list[Reversal]:
+    def _undo(self, changes: Iterable[Change]) -> Iterator[Reversal]:
+        """Write one batch after another, and read the next one meanwhile."""
+        with ThreadPoolExecutor(1) as pool:
+            writing = pool.submit(self._write_batch, [])
+            for batch in batches(changes):
+                reversals = self._read(batch, None)
+                done, writing = writing.result(), pool.submit(self._write_batch, reversals)
+                yield from done
+            yield from writing.result()
+
+    def _write_batch(self, reversals: list[Reversal]) -> list[Reversal]:
         done: list[Reversal] = []
         for attempt in range(_ATTEMPTS_MAX):
-            reversals, changes = self._read(changes, None), []
+            changes: list[Change] = []
             done += [one for one in reversals if not one.writes]
             for some, reply in self._send(reversals, None, by_field=attempt > 0):
                 errors = {row["index"]: row for row in reply.get("writeErrors", ())}
@@ -95,7 +99,8 @@ class Writer:
                         changes.append(some[index].change)
                     else:
                         done.append(self._after_error(some[index], error))
-        return done + [Reversal(one, None, None, "changed since") for one in changes]
+            reversals = self._read(changes, None)
+        return done + [one.refused("changed since") if one.writes else one for one in reversals]
 
     def _verified(self, sent: list[Reversal]) -> Iterator[Reversal]:
         """Find the statements that have matched nothing.
@@ -190,7 +195,7 @@ class Writer:
             collection = self._client[target.db][target.name]
             for batch in collection.find_raw_batches(query, session=session, batch_size=len(ids)):
                 for raw in bson_codec.split(batch):
-                    present[uuid, order.key(bson_codec.decode(raw)["_id"])].append(raw)
+                    present[uuid, order.key(id_of(raw))].append(raw)
         return [
             self._targets[one.collection].checked(
                 reverse(one, present.get((one.collection, one.identity), ()))

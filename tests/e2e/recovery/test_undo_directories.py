@@ -15,6 +15,7 @@ from support.backup_kit import good
 from support.backup_kit import psdb as tool
 from support.certificates import Authority
 from support.recovery_kit import insert, snapshot
+from support.servers import Server
 from support.slices import long
 from support.undo_kit import deployed, spread, stored
 
@@ -96,6 +97,18 @@ def test_privileges_apply(tmp_path, topology, monkeypatch):
         assert [path.stat().st_mode & 0o777 for path in site.out.iterdir()] == [0o600]
         db.o.drop()
         site.undone(site.last(db), "--uri", site.uri.replace("//", "//readWrite:hunter2@"))
+        assert len(stored(db.o)) == 5
+
+
+@pytest.mark.long
+def test_a_router_that_was_started_by_hand(tmp_path):
+    with deployed(tmp_path / "data", "two shards") as site:
+        lose(db := site.client.shop)
+        config = site.client.admin.command("getShardMap")["map"]["config"]
+        with Server(["router", "--configdb", config], tmp_path / "router") as router:
+            names = ("config", "shard0", "shard1")
+            members = [f"--dbpath={site.path}/{name}-0" for name in names]
+            good("undo", site.last(db), *members, f"--uri={router.uri}", "--yes")
         assert len(stored(db.o)) == 5
 
 
