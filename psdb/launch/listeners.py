@@ -20,7 +20,7 @@ def lock_holder(lock: Path) -> int | None:
 
 
 def of_lock_holder(lock: Path) -> list[str]:
-    """Return the addresses in the order of their descriptors; none if they cannot be seen."""
+    """Return the addresses; none if they cannot be seen."""
     with suppress(OSError):
         process = Path(f"/proc/{lock_holder(lock)}")
         files = list(_open_files(process))
@@ -31,7 +31,7 @@ def of_lock_holder(lock: Path) -> list[str]:
 
 
 def _open_files(process: Path) -> Iterator[str]:
-    for link in sorted((process / "fd").iterdir(), key=lambda link: int(link.name)):
+    for link in (process / "fd").iterdir():
         with suppress(FileNotFoundError):  # it was closed meanwhile
             yield str(link.readlink())
 

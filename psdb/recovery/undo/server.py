@@ -10,7 +10,9 @@ from __future__ import annotations
 import argparse
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import ExitStack, contextmanager, suppress
+from contextvars import copy_context
 from pathlib import Path
 from typing import Any, Final
 
@@ -126,11 +128,18 @@ def _addresses(dbpaths: Sequence[str], sources: list[Source]) -> list[str]:
     found: list[str] = []
     for source in sources:
         addresses = listeners.of_lock_holder(Path(source.path, LOCK_NAME))
-        # Its other ports are those of a dashboard or of metrics.
-        found += next(([one] for one in addresses if one in found or _hellos([one])), [])
+        found += _first_to_answer(addresses)
         if not addresses and not source.shares_clock:
             found += [row["host"] for row in (source.membership or {}).get("members", ())]
     return list(dict.fromkeys(found))
+
+
+def _first_to_answer(addresses: list[str]) -> list[str]:
+    """Return at most one address. A dashboard's port would only let the probe time out."""
+    pool = ThreadPoolExecutor()
+    probes = [pool.submit(copy_context().run, _hellos, [address]) for address in addresses]
+    pool.shutdown(wait=False)
+    return next(filter(None, (list(probe.result()) for probe in as_completed(probes))), [])
 
 
 def _uri_of(own: dict[str, Document], directory: str) -> str:

@@ -14,8 +14,8 @@ from support import tls_kit
 from support.backup_kit import good
 from support.backup_kit import psdb as tool
 from support.certificates import Authority
+from support.manual_cluster import ByHand
 from support.recovery_kit import insert, snapshot
-from support.servers import Server
 from support.slices import long
 from support.undo_kit import deployed, spread, stored
 
@@ -101,15 +101,17 @@ def test_privileges_apply(tmp_path, topology, monkeypatch):
 
 
 @pytest.mark.long
-def test_a_router_that_was_started_by_hand(tmp_path):
-    with deployed(tmp_path / "data", "two shards") as site:
-        lose(db := site.client.shop)
-        config = site.client.admin.command("getShardMap")["map"]["config"]
-        with Server(["router", "--configdb", config], tmp_path / "router") as router:
-            names = ("config", "shard0", "shard1")
-            members = [f"--dbpath={site.path}/{name}-0" for name in names]
-            good("undo", site.last(db), *members, f"--uri={router.uri}", "--yes")
-        assert len(stored(db.o)) == 5
+def test_a_cluster_that_was_started_by_hand(tmp_path):
+    cluster = ByHand(tmp_path)
+    with cluster.running() as client:
+        cluster.initiate()
+        lose(client.shop)
+        members = [f"--dbpath={tmp_path / name}" for name in cluster.servers]
+        name = good("undo", *members).splitlines()[1].split()[0]
+        code, said = tool("undo", name, *members, "--yes")
+        assert (code, "Give a router's --uri" in said) == (1, True), said
+        good("undo", name, *members, f"--uri={cluster.router.uri}", "--yes")
+        assert len(stored(client.shop.o)) == 5
 
 
 @pytest.mark.long
