@@ -41,11 +41,12 @@ from psdb_world.files.file_lock import lock_file
 from psdb_world.real import RealDisk, real_world
 
 NEXT_STEP: Final = """\
-A collection stays on its shard until it is sharded. To shard one, run this in `psdb shell`, with
+A collection stays on its shard until it is sharded. To spread one, run this in `psdb shell`, with
 the names of your database and collection, and a field that its queries use:
   db.getSiblingDB("shop").orders.createIndex({customer: "hashed"})
   sh.shardCollection("shop.orders", {customer: "hashed"})
-The balancer then moves its data once the shards differ by 384 MB; sh.moveChunk does so at once."""
+  sh.reshardCollection("shop.orders", {customer: "hashed"}, {forceRedistribution: true})
+The last line divides its documents now. The balancer would wait until it is large."""
 _SHARD: Final = "shard0"
 _IN_PROCESS: Final = "in-process:0"
 _FIRST_MEMBERS: Final = {name: f"{name}-0" for name in (CONFIG, _SHARD)}

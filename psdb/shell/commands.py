@@ -29,8 +29,8 @@ from psdb.tools.notation import NotationError, parse
 from psdb_base.documents.values import Document
 
 RESULTS_MAX: Final = 20
-_JAVASCRIPT_HELP: Final = """
-Anything else is JavaScript, with the common part of mongosh's API. Tab lists the methods.
+_JAVASCRIPT_HELP: Final = """\
+Type JavaScript, with the common part of mongosh's API. Tab lists the methods.
   db.NAME       db.cars.find({price: {$lt: 20}}).sort({name: 1}).forEach(printjson)
   db            db.createUser(…), db.runCommand(…), db.getMongo().startSession()
   rs, sh        rs.status(), sh.status()
@@ -287,11 +287,12 @@ def workers(session: Session, _text: str) -> Iterator[str]:
 
 def help_(_session: Session, _text: str) -> Iterator[str]:
     """Show this help."""
+    yield _JAVASCRIPT_HELP
+    yield "\nThe shell also has these commands:"
     width = max(map(len, COMMANDS))
     for name, command in COMMANDS.items():
         yield f"{name:<{width}}  {(command.__doc__ or '').strip()}"
     yield 'A lambda is compiled to a filter, never executed: query lambda d: d["price"] < 20'
-    yield _JAVASCRIPT_HELP
 
 
 def exit_(_session: Session, text: str) -> Iterator[str]:
