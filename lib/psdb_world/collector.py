@@ -25,7 +25,8 @@ _THRESHOLDS: Final = (5000, 1, 1)
 
 The first exceeds the containers of a typical batch of documents, which are thus freed unvisited.
 """
-_TOOL_THRESHOLD: Final = 50_000
+_TOOL_THRESHOLD: Final = 200_000
+"""Exceeds the containers that a tool's imports create, whose collection would take 30 ms."""
 RELEASE_OBJECTS: Final = 8192
 """The number of references that are dropped in one slice."""
 _LEAVES: Final = frozenset({bool, bytes, float, int, str, type(None)})

@@ -43,12 +43,20 @@ def _add_source_finder() -> None:
         sys.meta_path.insert(sys.meta_path.index(PathFinder), SourceFinder)
 
 
+def _hide(names: Sequence[str]) -> list[str]:
+    """Make the import of these modules fail, unless they are loaded; return the hidden ones."""
+    hidden = [name for name in names if name not in sys.modules]
+    sys.modules.update(dict.fromkeys(hidden))  # type: ignore[arg-type]
+    return hidden
+
+
 def prepare_transfer() -> None:
     """Speed up a process that only transfers data. Its imports take longer than a small file."""
     _add_source_finder()
     collector.collect_rarely()
+    _hide(_UNUSED)
     if find_spec("OpenSSL") is None:  # PyMongo would load `cryptography` before it notices that
-        sys.modules.setdefault("pymongo.pyopenssl_context", None)  # type: ignore[arg-type]
+        _hide(["pymongo.pyopenssl_context"])
 
 
 @contextmanager
@@ -58,8 +66,7 @@ def importing_server(*, keeps_code: bool = False) -> Iterator[None]:
     `keeps_code` fixes the process's version meanwhile, and belongs to its longest imports.
     """
     _add_source_finder()
-    hidden = [name for name in _UNUSED if name not in sys.modules]
-    sys.modules.update(dict.fromkeys(hidden))  # type: ignore[arg-type]
+    hidden = _hide(_UNUSED)
     try:
         with keeping_code() if keeps_code else nullcontext(), collector.permanent():
             yield
