@@ -13,7 +13,7 @@ class Problem(NamedTuple):
     message: str
 
     def __str__(self) -> str:
-        return self.message if self.line is None else f"line {self.line}: {self.message}"
+        return f"line {self.line}: {self.message}" if self.line else self.message
 
 
 class TransferError(ValueError):
@@ -21,7 +21,6 @@ class TransferError(ValueError):
 
     def __init__(self, message: str, line: int | None = None) -> None:
         super().__init__(str(Problem(line, message)))
-        self.cause = message
 
 
 class UsageError(TransferError):

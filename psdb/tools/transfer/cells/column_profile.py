@@ -24,6 +24,7 @@ _CODE_COLUMN: Final = re.compile(r"(?<![a-z])(?i:version|code|sku)s?$|(?:Version
 _BUILD_COLUMN: Final = re.compile(r"(?i)(?:^|\b|_)(?:build|patch|software|driver|os|kernel)$")
 DATE_COLUMN: Final = re.compile(r"(?<![a-z])(?i:date|day)(?![a-z])|Date")
 _IP_ADDRESS: Final = r"(?:(?:25[0-5]|2[0-4]\d|1?\d?\d)(?:\.(?!$)|$)){4}$"
+_LONG: Final = re.compile(".{17}|.*[eE]")  # a double holds any other number
 _SIGNS: Final = {"plus": r"\s*\+", "minus": r"\s*[-\u2212]"}
 _PADDED: Final = {"padded": r"\s|(?s:.*+)(?<=\s)"}
 _TRAITS: Final[dict[Kind, dict[str, str]]] = dict.fromkeys(ANY_NUMBER, _SIGNS) | {
@@ -97,7 +98,7 @@ class ColumnProfile:
             marked = list(filter(re.compile("|".join(patterns.values())).match, texts))  # few are
             traits = {k: list(filter(re.compile(p).match, marked)) for k, p in patterns.items()}
             if kind in ANY_NUMBER:
-                traits["rounded"] = [text for text in texts if _is_rounded(text, kind)]
+                traits["rounded"] = [t for t in filter(_LONG.match, texts) if _is_rounded(t, kind)]
                 traits["number as text"] = texts
             if kind is Kind.TEXT_DATE:
                 traits |= _grouped(texts, _date_trait)

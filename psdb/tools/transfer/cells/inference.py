@@ -278,11 +278,12 @@ class TypeInference:
             profile.warn(profile.first(words), f"stays text among {names[0]}s")
         elif names == ["text"]:
             self._explain_text(profile)
-        unconverted = _text_type(profile, lambda cell: cell)
-        if names in ([], ["text"]):
-            return unconverted
         name = names[0] if len(names) == 1 else "mixed"
-        return ColumnType(name, unconverted.convert, None, self._nulls(profile) * is_nullable)
+        if is_nullable:  # the only text that is not null is NaN, as an export writes it
+            nulls = self._nulls(profile, has_nan=name == "number")
+            return ColumnType(name, lambda c: float(c) if type(c) is str else c, None, nulls)
+        unconverted = _text_type(profile, lambda cell: cell)
+        return unconverted if names in ([], ["text"]) else unconverted._replace(name=name)
 
 
 def _text_type(profile: ColumnProfile, convert: Callable[[Any], Any]) -> ColumnType:

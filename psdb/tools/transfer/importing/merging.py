@@ -35,8 +35,7 @@ class Merger:
     """Edits documents in memory. `record` has no rows unless the table is an exported workbook."""
 
     def __init__(self, checked: CheckedInput, record: ExportRecord) -> None:
-        self._columns, self._record = checked.columns, record
-        self._is_strict = checked.options.parse_grace == "stop" and not checked.options.basic_types
+        self._columns, self._options, self._record = checked.columns, checked.options, record
         self.warnings: dict[object, Problem] = {}
         """The first change of type in each column, and the doubts about inferred types in use."""
         self._paths: dict[str, FieldPath] = {}
@@ -85,7 +84,7 @@ class Merger:
             return inferred
         with suppress(*forms.PARSE_ERRORS):
             was_escaped = type(stored) is str and forms.escape_formula(stored, True) != stored
-            cell = forms.unescape_formula(cell) if was_escaped else column.unescape(cell)
+            cell = forms.unescape_formula(cell, was_escaped or self._options.unescape_formulas)
             value = read_as(cell, stored, column.type.decimal, column.type.date_order)
             # A spreadsheet rewrites 19.90 as 19.9.
             return stored if type(value) is type(stored) and order.equal(value, stored) else value
@@ -130,7 +129,8 @@ class Merger:
         elif value is not None and (cell != "" or like is stored) and _changes_type(value, like):
             cause = f"{subject} is not of the stored type, {type_name(like)}"
             remedy = "correct it, or choose a type with --columnType"
-            if self._is_strict and _changes_type(value, column.like):
+            is_strict = self._options.parse_grace == "stop" and not self._options.basic_types
+            if is_strict and _changes_type(value, column.like):
                 raise TransferError(f"{cause}; {remedy} or a --parseGrace", line)
             message = f"{cause}, and becomes {type_name(value)}; {remedy}"
             self.warnings.setdefault(column.name, Problem(line, message))

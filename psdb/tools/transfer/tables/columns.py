@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 from psdb.tools.transfer.cells.column_profile import ColumnProfile
@@ -45,7 +44,6 @@ class Column:
     declared: ColumnType | None
     is_sparse: bool
     is_literal: bool
-    unescape: Callable[[Any], Any]
     like: Any = MISSING
     type: ColumnType = ColumnType("text", str)  # noqa: RUF009 -- a tuple is immutable
 
@@ -81,8 +79,8 @@ class Column:
 
 def make_columns(headings: Sequence[str], options: ReadOptions) -> list[Column]:
     """Return a column for each heading that is not blank."""
-    unescape = partial(unescape_formula, rule=options.unescape_formulas)
-    typed = [split_heading(unescape(heading), options) for heading in headings]
+    rule = options.unescape_formulas
+    typed = [split_heading(unescape_formula(heading, rule), options) for heading in headings]
     names = [name if options.literal_names else " ".join(name.split()) for name, _ in typed]
     elements = set() if options.literal_names else element_columns(names)
     arrays = {name[:end] for name in elements for end, mark in enumerate(name) if mark in ".["}
@@ -102,9 +100,7 @@ def make_columns(headings: Sequence[str], options: ReadOptions) -> list[Column]:
         profile = profiles.setdefault(group, ColumnProfile(group))
         declared = None if type_text is None else declared_type(type_text)
         is_sparse, is_literal = name in elements or name in arrays, options.literal_names
-        columns.append(
-            Column(at, heading, name, path, profile, declared, is_sparse, is_literal, unescape)
-        )
+        columns.append(Column(at, heading, name, path, profile, declared, is_sparse, is_literal))
     return columns
 
 

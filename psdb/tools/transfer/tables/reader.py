@@ -11,7 +11,7 @@ from itertools import chain, compress, islice, zip_longest
 from typing import Any, Final
 
 from psdb.tools.transfer.cells.column_profile import ColumnProfile
-from psdb.tools.transfer.cells.forms import PARSE_ERRORS, cell_text
+from psdb.tools.transfer.cells.forms import PARSE_ERRORS, cell_text, unescape_formula
 from psdb.tools.transfer.cells.inference import TypeInference
 from psdb.tools.transfer.cells.kinds import is_error
 from psdb.tools.transfer.cells.stored_types import typical_value
@@ -203,20 +203,20 @@ class TableReader:
         if options.keep_cells and options.parse_grace in ("skipField", "skipRow"):
             for cell in filter(is_error, column.profile.placeholders.intersection(cells)):
                 special[cell] = self._mismatch(column, lines, cells, cell)
-        is_escaped = "apostrophe" in column.profile.traits
+        rule = "apostrophe" in column.profile.traits and options.unescape_formulas
 
         def value_of(cell: Any) -> Any:
             try:
-                return convert(column.unescape(cell) if is_escaped else cell)
+                return convert(cell if rule is False else unescape_formula(cell, rule))
             except TransferError as error:
-                raise TransferError(error.cause, lines[cells.index(cell)]) from None
+                raise TransferError(str(error), lines[cells.index(cell)]) from None
             except PARSE_ERRORS:
                 special[cell] = self._mismatch(column, lines, cells, cell)
                 return special[cell]
 
         if self._table.delimiter is None:  # as keys, 1, 1.0 and True would be the same
             values = [special[cell] if cell in special else value_of(cell) for cell in cells]
-        elif convert is str and not is_escaped:
+        elif convert is str and rule is False:
             values = list(map(special.get, cells, cells))
         else:
             known = {cell: value_of(cell) for cell in dict.fromkeys(cells) if cell not in special}

@@ -18,6 +18,7 @@ _UNIT: Final = re.compile(r"^[A-Z]{3}\s|\s[A-Za-z]{1,3}$|[$€£¥%()\s]")
 
 def find_totals(rows: Iterable[Row], columns: Sequence[Column], decimal: str) -> Iterator[Example]:
     """Yield the label of each row that sums up all others, or those since the previous total."""
+    names: set[str] = set()
     whole: Counter[int] = Counter()
     section: Counter[int] = Counter()
     previous: dict[int, Any] = {}
@@ -28,7 +29,7 @@ def find_totals(rows: Iterable[Row], columns: Sequence[Column], decimal: str) ->
         label = next((cell for _, cell in row if type(cell) is str and re.match(TOTAL, cell)), None)
         # A row with an `_id` of its own is a document.
         ids = [cell for one, cell in row if one.path[0] == "_id" and not is_blank(cell)]
-        if label and numbers and ids in ([], [label]):
+        if label and label not in names and numbers and ids in ([], [label]):
             if any(_holds_sums(numbers, sums, previous, count) for sums in (section, whole)):
                 section = Counter()
                 yield Example(line, label)
@@ -36,6 +37,8 @@ def find_totals(rows: Iterable[Row], columns: Sequence[Column], decimal: str) ->
             if not count:
                 opening = Example(line, label), numbers
                 continue
+            # It is a name, such as a company's, whose later rows may meet a running sum by chance.
+            names.add(label)
         whole.update(numbers)
         section.update(numbers)
         previous = numbers
@@ -47,8 +50,8 @@ def _amount(cell: Any, decimal: str) -> Decimal | None:
     """Return the number in a cell, which may have a unit, or parentheses for its sign."""
     if type(cell) is not str:
         return Decimal(f"{cell:.15g}") if type(cell) in (int, float) else None
-    text = _UNIT.sub("", cell)
-    marks = [mark for mark in (decimal, ".", ",") if classify(text) in NUMBERS[mark]]
+    kind = classify(text := _UNIT.sub("", cell))
+    marks = [mark for mark in (decimal, ".", ",") if kind in NUMBERS[mark]]
     if not marks or (text := normalize_number(text, marks[0])).count(".") > 1:
         return None
     return -Decimal(text) if "(" in cell else Decimal(text)
@@ -60,9 +63,9 @@ def _holds_sums(
     """One sum suffices beside averages, unless it may be a row number (1, 2, 3) or a repetition."""
     steps = []
     for at, total in totals.items():
-        # Each number may have been rounded for display. Without the bound of 5 %, 4 would pass for
-        # the sum of 2 and 3.
-        rounding = Decimal(rows + 1).scaleb(total.as_tuple().exponent) / 2
+        # Each number may have been rounded for display, and the errors mostly cancel out. Without
+        # the bound of 5 %, 4 would pass for the sum of 2 and 3.
+        rounding = Decimal(rows + 1).sqrt().scaleb(total.as_tuple().exponent)
         if abs(total - sums[at]) <= min(rounding, abs(total) / 20):
             steps.append(total - last.get(at, 0))
     return len(steps) == len(totals) or any(step not in (0, 1) for step in steps)

@@ -209,3 +209,8 @@ def test_nan_is_null_among_dates_and_a_double_among_numbers() -> None:
 def test_a_version_that_looks_like_a_date_stays_text(name: str) -> None:
     assert read(f"n,{name}\n1,1.2.2024\n") == [{"n": 1, name: "1.2.2024"}]
     assert type(read(f"n,{name} date\n1,1.2.2024\n")[0][f"{name} date"]) is DatetimeMS
+
+
+def test_an_ambiguous_number_of_type_auto_is_reported_with_its_line() -> None:
+    with pytest.raises(TransferError, match=r"^line 3: the point in .1\.234. .*--decimal"):
+        read("a;b\n1;x\n1.234;y\n", column_types={"a": "auto"})

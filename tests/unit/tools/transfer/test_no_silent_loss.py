@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import math
+import random
 import uuid
 from typing import Any
 
@@ -25,6 +27,14 @@ def test_an_exported_object_id_is_an_object_id(kind: str) -> None:
     imported = check(export(documents, format=kind), f"t.{kind}")
     assert (imported.documents, imported.warnings) == (documents, [])
     assert "objectId: _id" in imported.summary
+
+
+@pytest.mark.parametrize("kind", ["csv", "tsv", "xlsx"])
+def test_an_exported_nan_is_not_null(kind: str) -> None:
+    documents = [{"_id": 1, "n": 1.5}, {"_id": 2, "n": None}, {"_id": 3, "n": math.nan}]
+    *others, last = check(export(documents, format=kind), f"t.{kind}").documents
+    assert others == documents[:2]
+    assert math.isnan(last["n"])
 
 
 def test_the_warnings_name_the_types_that_restore_an_export() -> None:
@@ -144,6 +154,25 @@ def test_a_row_of_sums_stops_the_import(rows: str) -> None:
         read(table)
     assert [one["item"] for one in read(table, totals="skip")] == ["lamp", "bed"]
     assert len(read(table, totals="keep")) == len(rows.splitlines())
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_company_named_total_is_data_among_amounts_with_signs(seed: int) -> None:
+    rng = random.Random(seed)
+    rows = [
+        f"{name},{rng.gauss(0, 1.5):.2f}\n" for name in ("Shell", "BP", "Total SA", "Eni") * 250
+    ]
+    assert len(read("company,change\n" + "".join(rows), totals="skip")) == len(rows)
+
+
+@pytest.mark.parametrize("count", [2, 3, 10, 100, 1000])
+def test_a_total_may_differ_from_the_sum_by_rounding_only(count: int) -> None:
+    rng = random.Random(count)
+    for _ in range(10):
+        amounts = [rng.uniform(10, 100) for _ in range(count)]
+        table = "item,price\n" + "".join(f"lamp,{amount:.1f}\n" for amount in amounts)
+        assert len(read(f"{table}Total,{sum(amounts):.1f}\n", totals="skip")) == count
+        assert len(read(f"{table}Total,{sum(amounts) + 10:.1f}\n")) == count + 1
 
 
 def test_a_total_is_data_unless_it_holds_the_sums() -> None:
