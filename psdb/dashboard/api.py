@@ -8,6 +8,7 @@ from typing import BinaryIO, Final, TypeAlias
 from psdb.dashboard.admin import (
     accounts,
     bulk,
+    consequences,
     definitions,
     gridfs_files,
     namespaces,
@@ -23,7 +24,8 @@ from psdb.dashboard.data import (
     schema,
     slow_operations,
 )
-from psdb.dashboard.errors import HOW_TO_WRITE, BadRequestError
+from psdb.dashboard.data.queries import QUERY_MS
+from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 
@@ -39,18 +41,31 @@ def poll_state(session: Session, request: Document) -> Document:
 
 
 def describe_session(session: Session, _request: Document) -> Document:
-    return {"mayWrite": session.may_write, "mayEdit": session.may_edit, "user": session.user}
+    return {
+        "mayWrite": not session.write_refusal,
+        "writeRefusal": session.write_refusal,
+        "mayEdit": session.may_edit,
+        "user": session.user,
+        "source": session.source,
+    }
 
 
 def stop_operation(session: Session, request: Document) -> Document:
-    """Kill a running operation with `killOp`."""
-    if not session.may_write:
-        raise BadRequestError(f"this dashboard is read-only: {HOW_TO_WRITE}")
-    opid = request.get("opid")
-    if not isinstance(opid, int | str) or isinstance(opid, bool):
+    """Kill the `parts` of a running request, each of which has a `server` and an `opid`."""
+    if session.write_refusal:
+        raise BadRequestError(session.write_refusal)
+    parts = [(str(part["server"]), part["opid"]) for part in request["parts"]]
+    if not parts or not all(type(opid) in (int, str) for _, opid in parts):
         raise BadRequestError("an operation id is required")
-    session.monitor.command_on(str(request.get("server")), {"killOp": 1, "op": opid})
+    for server, opid in parts:
+        session.monitor.command_on(server, {"killOp": 1, "op": opid})
     return {}
+
+
+def seconds_for(name: str) -> float:
+    """Return the time limit of one of `CALLS`. Without it, an outage could hold a page forever."""
+    # A plan is read again if its execution has reached the limit.
+    return QUERY_MS / 1000 * (2 if name == "explain" else 1)
 
 
 CALLS: Final[dict[str, Call]] = {
@@ -58,6 +73,7 @@ CALLS: Final[dict[str, Call]] = {
     "chart": charting.chart,
     "collection": collection_info.describe,
     "completions": query_help.completions,
+    "consequences": consequences.describe,
     "count": browse.count,
     "database": namespaces.describe_database,
     "databases": browse.databases,
@@ -87,6 +103,7 @@ EDIT_CALLS: Final[dict[str, Call]] = {
     "delete": editing.delete,
     "deleteFile": gridfs_files.delete,
     "deleteMany": bulk.delete_many,
+    "dropBucket": gridfs_files.drop_bucket,
     "dropCollection": namespaces.drop_collection,
     "dropDatabase": namespaces.drop_database,
     "dropIndex": collection_info.drop_index,

@@ -15,6 +15,7 @@ from psdb.dashboard.sessions import Sessions
 from psdb.dashboard.web import WebServer
 from psdb.tools.connecting import arguments, direct_client
 from psdb_base.documents.values import Document
+from psdb_base.identifiers.addresses import join_address
 from psdb_world.installation import keeping_code
 from psdb_world.platforms import system
 from psdb_world.real import real_world
@@ -34,6 +35,7 @@ def run(options: argparse.Namespace) -> int:
             _anonymous_options(options),
             real_world().secrets,
             may_write=options.allowWrites,
+            write_flag="--dashboardWrites" if options.supervised else "--allowWrites",
         )
     try:
         server = _listen(options, sessions)
@@ -43,7 +45,7 @@ def run(options: argparse.Namespace) -> int:
     if server is None:
         return EXIT_CANNOT_LISTEN
     threading.Thread(target=server.serve_forever, name="web", daemon=True).start()
-    url = f"http://{options.bind_ip}:{server.server_port}/"
+    url = f"http://{join_address(options.bind_ip, server.server_port)}/"
     asyncio.run(_until_stopped(url, sessions.edit_token, supervised=options.supervised))
     server.shutdown()
     sessions.stop()

@@ -1,18 +1,39 @@
-"""Errors of API calls, which `web` maps to HTTP statuses."""
+"""Errors of API calls, which `web` maps to HTTP statuses, and their wording."""
 
+from __future__ import annotations
+
+import re
 from typing import Final
 
-HOW_TO_WRITE: Final = (
-    "start it with --allowWrites (psdb up: --dashboardWrites), and open the editing URL"
-)
+from pymongo.errors import OperationFailure, PyMongoError, ServerSelectionTimeoutError, WriteError
+
+from psdb.cli.messages import error_summary
+from psdb.tools.transfer.importing.rejections import describe_rejection
+from psdb_base.errors import Code
+from psdb_server.auth.pipeline_rules import SOURCE_STAGES
+
+_REFUSAL: Final = re.compile(r"not authorized on (\S+) to execute command \{ (\w+):")
+_FIRST_STAGE: Final = re.compile(r"pipeline: \[ \{ (\$\w+):")
 
 
 class BadRequestError(Exception):
     """An API call is invalid or not permitted. The message is shown to the user."""
 
 
+class IncompleteChangeError(Exception):
+    """A change failed, and some or all of it may have been made. The message says what is known.
+
+    Attributes:
+        fields: Further fields of the response.
+    """
+
+    def __init__(self, message: str, **fields: str) -> None:
+        super().__init__(message)
+        self.fields = fields
+
+
 class LoginRequiredError(Exception):
-    """The cluster requires authentication, and the browser has no valid session."""
+    """The cluster requires authentication. The message, if any, says why a session has ended."""
 
 
 class ReadOnlyError(Exception):
@@ -21,3 +42,22 @@ class ReadOnlyError(Exception):
 
 class TokenRequiredError(Exception):
     """The dashboard has access that a visitor may lack, and the browser has no token."""
+
+
+def is_refusal(error: BaseException) -> bool:
+    """Return whether a server has rejected the user's credentials or privileges."""
+    codes = Code.AUTHENTICATION_FAILED, Code.UNAUTHORIZED
+    return isinstance(error, OperationFailure) and error.code in codes
+
+
+def describe_failure(error: PyMongoError) -> str:
+    """Return a driver's error for the page. A refusal omits the text of the command."""
+    if isinstance(error, WriteError):
+        return describe_rejection(error.details or {"errmsg": error})
+    if refusal := _REFUSAL.match(str(error)):
+        stage = _FIRST_STAGE.search(str(error))
+        action = stage[1] if stage and stage[1] in SOURCE_STAGES else refusal[2]
+        return f"this user is not authorized to run {action} on {refusal[1]}"
+    if error.timeout and not isinstance(error, ServerSelectionTimeoutError):
+        return "no answer within the time limit"
+    return error_summary(error)

@@ -9,19 +9,26 @@ too, if the dashboard connects with a credential of its own: a certificate, or a
 from __future__ import annotations
 
 import hmac
+import itertools
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final
 
-from pymongo import MongoClient
+import pymongo
+from pymongo import MongoClient, ReadPreference
 from pymongo.errors import OperationFailure, PyMongoError
 
-from psdb.cli.messages import error_summary
-from psdb.dashboard.errors import BadRequestError, LoginRequiredError, TokenRequiredError
+from psdb.dashboard.errors import (
+    BadRequestError,
+    LoginRequiredError,
+    TokenRequiredError,
+    describe_failure,
+)
 from psdb.dashboard.monitoring.cluster_monitor import ClusterMonitor
 from psdb.dashboard.monitoring.operation_rows import APP_NAME
+from psdb.dashboard.monitoring.own_reads import OwnReadCounter
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 
@@ -29,8 +36,16 @@ SESSIONS_MAX: Final = 16
 IDLE_SECONDS: Final = 30 * 60
 """The timeout since the last request. An open page polls, so only its lifetime limits it."""
 LIFETIME_SECONDS: Final = 12 * 3600
-_CHECK_SECONDS: Final = 10.0
+_CHECK_SECONDS: Final = 1.0
+_AUTHENTICATE_EVERY: Final = 10
+"""Only a new connection shows a changed password, and it costs too much for every check."""
 _LOGIN_TIMEOUT_MS: Final = 5000
+_REASONS_KEPT: Final = 100
+_EXPIRED: Final = "Your session has expired."
+_DISPLACED: Final = f"Your session was closed, because {SESSIONS_MAX} newer ones were opened."
+_DROPPED: Final = "Your session has ended, because your user was dropped."
+_REJECTED: Final = "Your session has ended, because your password was changed or your user dropped."
+_FORGOTTEN: Final = "Your session has ended. The dashboard may have been restarted."
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,14 +53,16 @@ class Session:
     """One user's view of the cluster.
 
     Attributes:
-        may_write: Whether it may kill operations and run `$out` and `$merge`.
+        write_refusal: Why it may not kill operations or run `$out` and `$merge`; "" if it may.
         user: The user's name, or "" for the anonymous session.
+        source: The database that defines the user.
         may_edit: Whether it may change data, definitions and accounts.
     """
 
     monitor: ClusterMonitor
-    may_write: bool
+    write_refusal: str = ""
     user: str = ""
+    source: str = ""
     may_edit: bool = False
 
 
@@ -68,6 +85,7 @@ class Sessions:
         options: The `MongoClient` arguments of the anonymous session. A login adds its own.
         secrets: Returns the given number of cryptographically secure random bytes.
         may_write: Whether the anonymous session may write in requests with the token.
+        write_flag: The flag that would set `may_write`, in the command that the user ran.
         clock: Returns monotonic seconds.
 
     Attributes:
@@ -81,6 +99,7 @@ class Sessions:
         secrets: Callable[[int], bytes],
         *,
         may_write: bool,
+        write_flag: str = "--allowWrites",
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._seeds = seeds
@@ -89,32 +108,38 @@ class Sessions:
         self._options = options
         self._has_credential = "username" in options or "tlsCertificateKeyFile" in options
         self._clock = clock
-        self._anonymous = Session(ClusterMonitor(seeds, options), may_write)
+        self._own_reads = OwnReadCounter()  # shared, because a server counts those of all sessions
+        monitor = ClusterMonitor(seeds, options, self._own_reads)
+        restart = "" if may_write else f"restart it with {write_flag}, and "
+        refusal = f"this dashboard is read-only; {restart}open the editing URL"
+        self._visitor = Session(monitor, refusal)
+        self._editor = Session(monitor, "" if may_write else refusal, may_edit=True)
         self._logins: dict[str, _Login] = {}
+        self._reasons: dict[str, str] = {}
         self._lock = threading.Lock()
         self._stopping = threading.Event()
         threading.Thread(target=self._run, name="sessions", daemon=True).start()
 
     def find(self, token: str, edit_token: str = "") -> Session:
         """Return a request's session. Raises LoginRequiredError or TokenRequiredError."""
-        if self._anonymous.monitor.requires_login:
+        if self._visitor.monitor.requires_login:
             return self._find_login(token)
         if hmac.compare_digest(self.edit_token.encode(), edit_token.encode()):
-            return replace(self._anonymous, may_edit=True)
+            return self._editor
         if self._has_credential:
             raise TokenRequiredError
-        return replace(self._anonymous, may_write=False)
+        return self._visitor
 
     def _find_login(self, token: str) -> Session:
         now = self._clock()
         with self._lock:
             for known, login in self._logins.items():
-                if hmac.compare_digest(known.encode(), token.encode()) and not login.is_expired(
-                    now
-                ):
+                if hmac.compare_digest(known.encode(), token.encode()):
+                    if login.is_expired(now):
+                        raise LoginRequiredError(_EXPIRED)
                     login.last_used = now
                     return login.session
-        raise LoginRequiredError
+            raise LoginRequiredError(self._reasons.get(token, _FORGOTTEN if token else ""))
 
     def log_in(self, request: Document) -> str:
         """Open a session and return its token. Raises BadRequestError if authentication fails."""
@@ -129,48 +154,65 @@ class Sessions:
         try:
             self._authenticate(options)
         except PyMongoError as error:
-            raise BadRequestError(error_summary(error)) from None
+            raise BadRequestError(describe_failure(error)) from None
         token, now = self._secrets(32).hex(), self._clock()
-        monitor = ClusterMonitor(self._seeds, options)
-        session = Session(monitor, may_write=True, user=options["username"], may_edit=True)
+        monitor = ClusterMonitor(self._seeds, options, self._own_reads)
+        session = Session(monitor, "", options["username"], options["authSource"], may_edit=True)
         with self._lock:
             self._logins[token] = _Login(session, options, now, now)
             oldest = next(iter(self._logins)) if len(self._logins) > SESSIONS_MAX else None
         if oldest is not None:
-            self.log_out(oldest)
+            self.log_out(oldest, _DISPLACED)
         return token
 
-    def log_out(self, token: str) -> None:
+    def log_out(self, token: str, reason: str = "") -> None:
+        """Close a session. Its later requests are told the reason."""
         with self._lock:
-            login = self._logins.pop(token, None)
-        if login is not None:
-            login.session.monitor.stop()
+            if (login := self._logins.pop(token, None)) is None:
+                return
+            self._reasons[token] = reason
+            if len(self._reasons) > _REASONS_KEPT:
+                del self._reasons[next(iter(self._reasons))]
+        login.session.monitor.stop()
 
-    def close_invalid(self) -> None:
-        """Close sessions that expired, or whose user was dropped or has a new password."""
-        with self._lock:
-            logins = dict(self._logins)
-        for token, login in logins.items():
-            if login.is_expired(self._clock()) or self._is_revoked(login):
-                self.log_out(token)
+    def check(self, token: str, *, authenticate: bool = True) -> str:
+        """Close a session if it has expired or lost its credentials, and then return the reason."""
+        if (login := self._logins.get(token)) is None:
+            return self._reasons.get(token, "")
+        is_expired = login.is_expired(self._clock())
+        if reason := _EXPIRED if is_expired else self._revocation(login, authenticate=authenticate):
+            self.log_out(token, reason)
+        return reason
+
+    def close_invalid(self, *, authenticate: bool = True) -> None:
+        for token in list(self._logins):
+            self.check(token, authenticate=authenticate)
 
     def stop(self) -> None:
         self._stopping.set()
         for token in list(self._logins):
             self.log_out(token)
-        self._anonymous.monitor.stop()
+        self._visitor.monitor.stop()
 
     def _run(self) -> None:
-        while not self._stopping.wait(_CHECK_SECONDS):
-            self.close_invalid()
+        for turn in itertools.count(1):
+            if self._stopping.wait(_CHECK_SECONDS):
+                return
+            self.close_invalid(authenticate=turn % _AUTHENTICATE_EVERY == 0)
 
-    def _is_revoked(self, login: _Login) -> bool:
+    def _revocation(self, login: _Login, *, authenticate: bool) -> str:
+        """Return why a login is no longer valid, or "" if it is or if no server can tell."""
         try:
-            self._authenticate(login.client_options)
+            with pymongo.timeout(_LOGIN_TIMEOUT_MS / 1000):
+                if not connection_status(login.session.monitor.client)["authenticatedUsers"]:
+                    return _DROPPED
+            if authenticate:
+                self._authenticate(login.client_options)
         except PyMongoError as error:
             # An outage must not end the session: that is when the dashboard is needed most.
-            return isinstance(error, OperationFailure) and error.code == Code.AUTHENTICATION_FAILED
-        return False
+            if isinstance(error, OperationFailure) and error.code == Code.AUTHENTICATION_FAILED:
+                return _REJECTED
+        return ""
 
     def _authenticate(self, options: Document) -> None:
         """Check credentials on a new connection; existing ones do not authenticate again."""
@@ -182,4 +224,11 @@ class Sessions:
             **options,
         )
         with client:
-            client.admin.command("connectionStatus")
+            connection_status(client)
+
+
+def connection_status(client: MongoClient[Document], *, privileges: bool = False) -> Document:
+    """Return the client's users and roles. A set without a primary can report them too."""
+    command = {"connectionStatus": 1, "showPrivileges": privileges}
+    reply = client.admin.command(command, read_preference=ReadPreference.PRIMARY_PREFERRED)
+    return dict(reply["authInfo"])

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from io import SEEK_END
@@ -13,27 +14,30 @@ from tempfile import TemporaryFile
 from typing import Any, Final
 from urllib.parse import parse_qsl, urlsplit
 
+import pymongo
 from bson.errors import BSONError
-from pymongo.errors import ConnectionFailure, PyMongoError, WriteError
+from pymongo.errors import ConnectionFailure, PyMongoError
 
-from psdb.cli.messages import error_summary
-from psdb.dashboard.api import CALLS, DOWNLOADS, EDIT_CALLS, UPLOADS
+from psdb.dashboard import changes
+from psdb.dashboard.api import CALLS, DOWNLOADS, EDIT_CALLS, UPLOADS, seconds_for
 from psdb.dashboard.data import files
 from psdb.dashboard.errors import (
     BadRequestError,
+    IncompleteChangeError,
     LoginRequiredError,
     ReadOnlyError,
     TokenRequiredError,
+    describe_failure,
+    is_refusal,
 )
 from psdb.dashboard.origins import OriginPolicy
+from psdb.dashboard.request_body import BLOCK_BYTES, TooLargeError, read_blocks
 from psdb.dashboard.sessions import Session, Sessions
 from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.importing.rejections import describe_rejection
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 
 BODY_BYTES_MAX: Final = 1_000_000
-_BLOCK_BYTES: Final = 2**16
 _READ_ONLY: Final = "this dashboard is read-only: open the editing URL that PSDB printed at startup"
 _PRIVATE: Final = "this dashboard is private: open the editing URL that PSDB printed at startup"
 _ALLOW_HOST_HINT: Final = "use psdb dashboard --allowHost to add it"
@@ -72,6 +76,8 @@ class WebServer(ThreadingHTTPServer):
             for path in _PAGE.rglob("*")
             if path.suffix in _CONTENT_TYPES
         }
+        if ":" in address[0]:
+            self.address_family = socket.AF_INET6
         super().__init__(address, _Handler)
         self.origins = OriginPolicy(self.server_port, names)
 
@@ -113,23 +119,25 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         url = urlsplit(self.path)
         name = url.path.removeprefix("/api/")
-        size = self.headers.get("Content-Length", "")
-        limit = files.UPLOAD_BYTES_MAX if name in UPLOADS else BODY_BYTES_MAX
-        if not size.isdecimal() or float(size) > limit:
-            self.close_connection = True
-            message = f"the request is too large; the limit is {limit:,} bytes"
-            self._send_error(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, message)
+        if name not in UPLOADS:
+            self._respond(lambda: self._read_and_call(name))
             return
-        if name in UPLOADS:
-            # A rejected upload is not read, so the connection cannot carry another request.
-            self.close_connection = True
-            if self._check_host() and self._check_origin():
-                request = dict(parse_qsl(url.query))
-                self._respond(lambda: self._upload(name, request, int(float(size))))
-            return
-        body = self.rfile.read(int(float(size)))
+        # A rejected upload is not read, so the connection cannot carry another request.
+        self.close_connection = True
         if self._check_host() and self._check_origin():
-            self._respond(lambda: self._call(name, _parse_body(body)))
+            self._respond(lambda: self._upload(name, dict(parse_qsl(url.query))))
+
+    def _body(self, limit: int) -> Iterator[bytes]:
+        try:
+            yield from read_blocks(self.rfile, self.headers, limit)
+        except (BadRequestError, TooLargeError):
+            self.close_connection = True  # the rest of the body would be read as a request
+            raise
+
+    def _read_and_call(self, name: str) -> None:
+        body = b"".join(self._body(BODY_BYTES_MAX))
+        if self._check_host() and self._check_origin():
+            self._call(name, _parse_body(body))
 
     def _check_origin(self) -> bool:
         """Return whether the Origin header is allowed. If it is not, send an error."""
@@ -155,9 +163,12 @@ class _Handler(BaseHTTPRequestHandler):
         elif name in DOWNLOADS:
             self._download(name, request)
         elif name in CALLS:
-            self._send_json(CALLS[name](self._session(), request))
+            session = self._session()
+            with pymongo.timeout(seconds_for(name)):
+                self._send_json(CALLS[name](session, request))
         elif name in EDIT_CALLS:
-            self._send_json(EDIT_CALLS[name](self._editing_session(), request))
+            with changes.reporting():
+                self._send_json(EDIT_CALLS[name](self._editing_session(), request))
         else:
             self._send_error(HTTPStatus.NOT_FOUND, "unknown API call")
 
@@ -171,17 +182,13 @@ class _Handler(BaseHTTPRequestHandler):
             headers = {"Content-Disposition": "attachment"}
             self._send_head(HTTPStatus.OK, "application/octet-stream", size, headers)
             file.seek(0)
-            while block := file.read(_BLOCK_BYTES):
+            while block := file.read(BLOCK_BYTES):
                 self.wfile.write(block)
 
-    def _upload(self, name: str, request: Document, size: int) -> None:
+    def _upload(self, name: str, request: Document) -> None:
         session = self._editing_session()
-        with TemporaryFile() as file:
-            while file.tell() < size:
-                block = self.rfile.read(min(_BLOCK_BYTES, size - file.tell()))
-                if not block:
-                    raise BadRequestError("the upload is incomplete; nothing was stored")
-                file.write(block)
+        with TemporaryFile() as file, changes.reporting():
+            file.writelines(self._body(files.UPLOAD_BYTES_MAX))
             file.seek(0)
             self._send_json(UPLOADS[name](session, request, file))
 
@@ -204,23 +211,30 @@ class _Handler(BaseHTTPRequestHandler):
             self._send_error(HTTPStatus.FORBIDDEN, _PRIVATE, needsToken=True)
         except MongoError as error:
             self._send_error(HTTPStatus.BAD_REQUEST, error.message)
-        except LoginRequiredError:
-            self._send_error(HTTPStatus.UNAUTHORIZED, "log in first")
+        except LoginRequiredError as error:
+            self._send_login_required(str(error))
+        except TooLargeError as error:
+            self._send_error(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, str(error))
+        except IncompleteChangeError as error:
+            self._send_error(HTTPStatus.CONFLICT, str(error), mayHaveChanged=True, **error.fields)
         except (BadRequestError, TransferError) as error:
             self._send_error(HTTPStatus.BAD_REQUEST, str(error))
         except ConnectionFailure as error:
-            self._send_error(HTTPStatus.BAD_GATEWAY, error_summary(error))
-        except WriteError as error:
-            reason = describe_rejection(error.details or {"errmsg": error})
-            self._send_error(HTTPStatus.BAD_REQUEST, reason)
+            self._send_error(HTTPStatus.BAD_GATEWAY, describe_failure(error))
         except PyMongoError as error:
-            self._send_error(HTTPStatus.BAD_REQUEST, error_summary(error))
+            if is_refusal(error) and (reason := self.server.sessions.check(self._token())):
+                self._send_login_required(reason)
+            else:
+                self._send_error(HTTPStatus.BAD_REQUEST, describe_failure(error))
         except KeyError as error:
             self._send_error(HTTPStatus.BAD_REQUEST, f"the request lacks {error}")
         except UnicodeError:
             self._send_error(HTTPStatus.BAD_REQUEST, "a string contains half of a surrogate pair")
         except (BSONError, OverflowError, RecursionError, TypeError, ValueError) as error:
             self._send_error(HTTPStatus.BAD_REQUEST, f"the request is invalid: {error}")
+
+    def _send_login_required(self, reason: str) -> None:
+        self._send_error(HTTPStatus.UNAUTHORIZED, reason or "log in first", reason=reason)
 
     def _token(self) -> str:
         # SimpleCookie would discard the whole header if another application's cookie is malformed.

@@ -39,6 +39,7 @@ KEPT = {
     "find_spec",  # importlib calls it
     "get_completions",  # prompt_toolkit does
     "atexit",  # weakref.finalize reads it
+    "address_family",  # socketserver reads it
     "has_location",  # importlib reads it
     # asyncio and ctypes call these.
     "_asyncio_future_blocking",

@@ -140,7 +140,7 @@ def _cstrings() -> st.SearchStrategy[str]:
     return texts().map(lambda text: text.replace("\0", ""))
 
 
-def _timestamps() -> st.SearchStrategy[Timestamp]:
+def timestamps() -> st.SearchStrategy[Timestamp]:
     return st.builds(Timestamp, st.integers(0, UINT32_MAX), st.integers(0, UINT32_MAX))
 
 
@@ -148,7 +148,7 @@ def plain_scalars() -> st.SearchStrategy[Any]:
     """Scalars that the readable JSON format represents exactly."""
     return st.one_of(
         st.none(), st.booleans(), ints(), finite_floats(), texts(), object_ids(), dates(),
-        decimals(), binaries(), regexes(), _timestamps(), texts().map(Code),
+        decimals(), binaries(), regexes(), timestamps(), texts().map(Code),
         st.just(MinKey()), st.just(MaxKey()),
     )  # fmt: skip
 

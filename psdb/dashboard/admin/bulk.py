@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
 from bson.timestamp import Timestamp
 from pymongo.errors import WriteError
 
+from psdb.dashboard import changes
+from psdb.dashboard.admin.before_images import BeforeImages
 from psdb.dashboard.data.display import display_text
+from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.queries import Query, collection_of, exact, parse_collation, parse_field
-from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.errors import BadRequestError, describe_failure
 from psdb.dashboard.sessions import Session
-from psdb.tools.transfer.importing.rejections import describe_rejection
 from psdb.tools.transfer.raw_documents import encode_document
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
@@ -57,12 +61,12 @@ def preview_update(session: Session, request: Document) -> Document:
         apply = partial(_apply_pipeline, query, update)
     else:
         apply = partial(_apply_operators, query, update, array_filters)
-    changes = []
+    pairs = []
     for before in map(bson_codec.decode, query.results(limit=_PREVIEW_DOCUMENTS)):
         after = apply(before)
         same = {n for n in before.keys() & after.keys() if order.identical(before[n], after[n])}
-        changes.append([display_text(_without(one, same - {"_id"})) for one in (before, after)])
-    return {"count": query.count(), "changes": changes}
+        pairs.append([display_text(_without(one, same - {"_id"})) for one in (before, after)])
+    return {"count": query.count(), "changes": pairs}
 
 
 def _without(document: Document, names: set[str]) -> Document:
@@ -95,17 +99,33 @@ def _apply_operators(
 def update_many(session: Session, request: Document) -> Document:
     query = _selection(session, request)
     update, array_filters = _update(request)
-    try:
+    with _reporting(query, "updated"):
         result = query.collection.update_many(
             query.filter, update, array_filters=array_filters, collation=query.collation
         )
-    except WriteError as error:
-        reason = describe_rejection(error.details or {"errmsg": error})
-        raise BadRequestError(f"{reason} (other documents may have been updated)") from None
     return {"matched": result.matched_count, "modified": result.modified_count}
 
 
 def delete_many(session: Session, request: Document) -> Document:
     query = _selection(session, request)
-    result = query.collection.delete_many(query.filter, collation=query.collation)
+    with _reporting(query, "deleted"):
+        result = query.collection.delete_many(query.filter, collation=query.collation)
     return {"deleted": result.deleted_count}
+
+
+@contextmanager
+def _reporting(query: Query, verb: str) -> Iterator[None]:
+    """Add to a write error the document that caused it, and those that were changed before it."""
+    before = BeforeImages(query)
+    try:
+        yield
+    except WriteError as error:
+        reason, info = describe_failure(error), (error.details or {}).get("errInfo", {})
+        if "failingDocumentId" in info:
+            reason = f"_id {format_value(exact(info['failingDocumentId']))}: {reason}"
+        if changes.leaves_outcome_open(error):
+            unknown = f"It is unknown how many documents were {verb}."
+            raise changes.incomplete(reason, unknown) from None
+        if made := before.describe_changes(verb):
+            raise changes.incomplete(reason, made) from None
+        raise BadRequestError(f"{reason}. No document was {verb}.") from None

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from psdb.dashboard.admin.namespaces import create
-from psdb.dashboard.data.collection_info import list_collections
+from psdb.dashboard.admin.namespaces import check_sources, create
 from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.queries import (
     collection_of,
+    database_of,
     exact,
     parse_collation,
     parse_field,
     required_text,
 )
-from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 
@@ -20,9 +19,7 @@ from psdb_base.documents.values import Document
 def definition(session: Session, request: Document) -> Document:
     """Return the validator or the view's pipeline as editable text, with its settings."""
     collection = collection_of(session, request)
-    entries = list_collections(collection.database, {"name": collection.name})
-    if entries and "options" not in entries[0]:
-        raise BadRequestError("not authorized to read the definition, which needs listCollections")
+    entries = list(collection.database.list_collections(filter={"name": collection.name}))
     options = exact(entries[0]["options"]) if entries else {}
     if "viewOn" in options:
         return {"viewOn": options["viewOn"], "pipeline": format_value(options["pipeline"], "")}
@@ -49,7 +46,9 @@ def create_view(session: Session, request: Document) -> Document:
 
 
 def set_view(session: Session, request: Document) -> Document:
-    return _modify(session, request, _view(request))
+    view = _view(request)
+    check_sources(database_of(session, request), view)
+    return _modify(session, request, view)
 
 
 def _view(request: Document) -> Document:

@@ -11,9 +11,10 @@ from gridfs import GridFSBucket
 from gridfs.errors import CorruptGridFile, NoFile
 from pymongo.errors import PyMongoError
 
+from psdb.dashboard import changes
 from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.editing import document_key, id_of
-from psdb.dashboard.data.queries import Query, database_of, required_text
+from psdb.dashboard.data.queries import Query, database_of, new_name, required_text
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
@@ -60,6 +61,7 @@ def upload(session: Session, request: Document, file: BinaryIO) -> Document:
     """Store a file. An existing one of the same name remains, as an earlier revision."""
     metadata = {"contentType": request["type"]} if request.get("type") else None
     name = required_text(request, "name")
+    new_name(request, "bucket")
     stream = _bucket(session, request).open_upload_stream(name, metadata=metadata)
     try:
         stream.write(file)
@@ -85,4 +87,13 @@ def delete(session: Session, request: Document) -> Document:
         _bucket(session, request).delete(id_of(request))
     except NoFile:
         raise BadRequestError(_GONE) from None
+    return {}
+
+
+def drop_bucket(session: Session, request: Document) -> Document:
+    database, bucket = database_of(session, request), required_text(request, "bucket")
+    with changes.reporting() as made:
+        for name in (f"{bucket}.files", f"{bucket}.chunks"):
+            database.drop_collection(name)
+            made.append(f"The collection {name} was dropped.")
     return {}

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from pymongo.errors import OperationFailure
-
-from psdb.cli.messages import error_summary
+from psdb.dashboard.data.availability import read_part
 from psdb.dashboard.data.document_text import format_value
-from psdb.dashboard.data.queries import QUERY_MS, collection_of, exact, parse_field, required_text
+from psdb.dashboard.data.queries import collection_of, exact, new_name, parse_field, required_text
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
@@ -14,10 +12,10 @@ from psdb_base.documents.values import Document
 
 def list_indexes(session: Session, request: Document) -> Document:
     """List the indexes, or return the reason why the server or the user's roles do not allow it."""
-    try:
-        rows = list(collection_of(session, request).list_search_indexes(maxTimeMS=QUERY_MS))
-    except OperationFailure as error:
-        return {"indexes": [], "unavailable": error_summary(error)}
+    collection = collection_of(session, request)
+    listing = read_part(lambda: {"rows": list(collection.list_search_indexes())})
+    if "gap" in listing:
+        return {"indexes": [], "unavailable": listing["gap"]}
     return {
         "indexes": [
             {
@@ -27,13 +25,14 @@ def list_indexes(session: Session, request: Document) -> Document:
                 "message": row.get("message"),
                 "definition": format_value(exact(row.get("latestDefinition", {})), ""),
             }
-            for row in rows
+            for row in listing["rows"]
         ]
     }
 
 
 def create(session: Session, request: Document) -> Document:
-    name, kind = str(request.get("name") or "default"), str(request.get("type") or "search")
+    name = new_name(request, "name") if request.get("name") else "default"
+    kind = str(request.get("type") or "search")
     model = {"name": name, "type": kind, "definition": _definition(request)}
     return {"name": collection_of(session, request).create_search_index(model)}
 

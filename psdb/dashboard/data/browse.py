@@ -7,14 +7,19 @@ from __future__ import annotations
 
 from typing import Final
 
+import pymongo
 from bson import json_util
+from pymongo.errors import OperationFailure, PyMongoError
 
+from psdb.dashboard import changes
+from psdb.dashboard.data.availability import known_databases, read_part, read_parts
 from psdb.dashboard.data.display import display_text
 from psdb.dashboard.data.editing import document_key
 from psdb.dashboard.data.index_advice import advise
 from psdb.dashboard.data.index_review import buildable_keys, review
 from psdb.dashboard.data.plans import problem_of, summarize
 from psdb.dashboard.data.queries import QUERY_MS, Query, exact, query_of
+from psdb.dashboard.errors import describe_failure, is_refusal
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -26,25 +31,29 @@ PAGE_BYTES: Final = 2_000_000
 
 
 def databases(session: Session, _request: Document) -> Document:
-    """List the databases and collections that the user may access."""
-    results = []
-    for row in session.monitor.client.list_databases():
-        entries = session.monitor.client[row["name"]].list_collections(
+    """List the databases and collections that the user may access. `gap` says if some may lack."""
+    client = session.monitor.client
+
+    def sizes() -> Document:
+        return {"sizes": {row["name"]: row.get("sizeOnDisk") for row in client.list_databases()}}
+
+    def collections(name: str) -> Document:
+        entries = client[name].list_collections(
             filter={"name": {"$not": {"$regex": r"^system\."}}},
             nameOnly=True,
             authorizedCollections=True,
         )
         kinds = {entry["name"]: entry["type"] for entry in entries}
         names = sorted(kinds, key=str.lower)
-        results.append(
-            {
-                "name": row["name"],
-                "bytes": int(row.get("sizeOnDisk", 0)),
-                "collections": names,
-                "kinds": [kinds[name] for name in names],
-            }
-        )
-    return {"databases": results}
+        return {"collections": names, "kinds": [kinds[name] for name in names]}
+
+    listing = read_part(sizes) if session.monitor.has_router else sizes()
+    found = dict.fromkeys(sorted(known_databases(client))) if "gap" in listing else listing["sizes"]
+    rows = [
+        {"name": name, "bytes": size, "collections": [], "kinds": []} | part
+        for (name, size), part in zip(found.items(), read_parts(collections, found), strict=True)
+    ]
+    return {"databases": rows, "gap": listing.get("gap")}
 
 
 def documents(session: Session, request: Document) -> Document:
@@ -53,6 +62,8 @@ def documents(session: Session, request: Document) -> Document:
     The page sets `readOnly` unless the user pressed Run, so that opening a link never writes.
     """
     query = query_of(session, request, writes=not request.get("readOnly"))
+    if query.writes:
+        return _write(query)
     skip = max(0, int(request.get("skip") or 0))
     size = min(max(1, int(request.get("limit") or PAGE_DOCUMENTS)), PAGE_DOCUMENTS_MAX)
     texts: list[str] = []
@@ -66,12 +77,25 @@ def documents(session: Session, request: Document) -> Document:
         texts.append(display_text(document))
         keys.append(document_key(document) if _preserves_id(query) else None)
         total += len(texts[-1])
-    page = {"documents": texts, "keys": keys, "skip": skip, "more": more, "wrote": query.writes}
+    page = {"documents": texts, "keys": keys, "skip": skip, "more": more, "wrote": False}
     if not more and (texts or not skip):
         page["count"] = skip + len(texts)
     elif query.pipeline is None and not (query.filter or query.options):
         page["count"] = query.collection.estimated_document_count()
     return page
+
+
+def _write(query: Query) -> Document:
+    """Run a pipeline that ends with `$out`, which is atomic, or with `$merge`, which is not."""
+    try:
+        with changes.reporting():
+            list(query.results())
+    except OperationFailure as error:
+        if is_refusal(error) or not any("$merge" in stage for stage in query.pipeline or ()):
+            raise
+        unknown = "It is unknown how many documents $merge had written by then."
+        raise changes.incomplete(describe_failure(error), unknown) from None
+    return {"documents": [], "wrote": True}
 
 
 def _preserves_id(query: Query) -> bool:
@@ -89,7 +113,10 @@ def count(session: Session, request: Document) -> Document:
 
 
 def explain(session: Session, request: Document) -> Document:
-    """Return the output of `explain`, its summary, and the indexes that would reduce the work."""
+    """Return the output of `explain`, its summary, and the indexes that would reduce the work.
+
+    A query that exceeds the time limit has a plan without statistics, and `executed` is false.
+    """
     query = query_of(session, request)
     name = query.collection.name
     if query.pipeline is not None:
@@ -100,9 +127,14 @@ def explain(session: Session, request: Document) -> Document:
     command |= query.options
     clock = RealClock()
     began = clock.monotonic()
-    reply = query.collection.database.command(
-        {"explain": command, "verbosity": "executionStats", "maxTimeMS": QUERY_MS}
-    )
+    database, executed = query.collection.database, True
+    try:
+        with pymongo.timeout(QUERY_MS / 1000):
+            reply = database.command({"explain": command, "verbosity": "executionStats"})
+    except PyMongoError as error:
+        if not error.timeout:
+            raise
+        reply, executed = database.command({"explain": command, "verbosity": "queryPlanner"}), False
     summary = summarize(reply, round((clock.monotonic() - began) * 1000))
     for field in ("$clusterTime", "operationTime", "ok", "serverParameters", "serverInfo"):
         reply.pop(field, None)
@@ -110,7 +142,8 @@ def explain(session: Session, request: Document) -> Document:
     advice = advise(name, command, problem_of(summary))
     return {
         **summary,
-        "advice": review(query.collection.database, advice),
+        "executed": executed,
+        "advice": review(database, advice),
         "plan": json_util.dumps(reply, json_options=json_util.RELAXED_JSON_OPTIONS),
-        "suggestedIndexes": buildable_keys(query.collection.database, name, command),
+        "suggestedIndexes": buildable_keys(database, name, command),
     }

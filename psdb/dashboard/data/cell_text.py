@@ -54,7 +54,7 @@ _BARE_FORMS: Final[dict[type, _BareForm]] = {
 
 def read_like(stored: Any, text: str) -> Any:
     """Return the value of `text` with the type of `stored`, or raise BadRequestError."""
-    if text == editable_value(stored):  # it may be a NaN with a payload
+    if text == editable_value(stored):
         return stored
     if type(stored) is str and not _QUOTED.fullmatch(text):
         return text
@@ -65,7 +65,8 @@ def read_like(stored: Any, text: str) -> Any:
         else:
             value = bare.read(text.strip()) if bare else MISSING
         if value is not MISSING and _type_of(value) == _type_of(stored):
-            return value
+            # Text does not show the payload of a NaN, or the spelling of a noncanonical decimal.
+            return stored if editable_value(value) == editable_value(stored) else value
     expected = bare.description if bare else "a value of the same type"
     raise BadRequestError(f"expected {expected}; {_CHANGE_TYPE}")
 

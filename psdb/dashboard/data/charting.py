@@ -27,6 +27,9 @@ _TIME_BARS_MAX: Final = 500
 _DEPTH_MAX: Final = 3
 _DAY_MS: Final = 86_400_000
 _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d([T ].*)?")
+_PERIOD: Final = re.compile(r"\d{4}[-/](0[1-9]|1[0-2]|W\d\d|Q[1-4])")
+"""A month, week or quarter. Such names sort chronologically."""
+_GROUPING_STAGES: Final = frozenset({"$bucket", "$bucketAuto", "$group", "$sortByCount"})
 _TIME_UNITS: Final = (  # (maximum range in days, bucket unit, label format)
     (1 / 12, "minute", "%Y-%m-%d %H:%M"),
     (3, "hour", "%Y-%m-%d %H:00"),
@@ -39,6 +42,7 @@ _CHARTABLE: Final[dict[str, Document]] = {
     "date": _DATES,
     "day": _DATES,
     "number": {"$gt": -math.inf, "$lt": math.inf},
+    "period": {"$type": "string"},
     "text": {"$ne": None},
 }
 """The condition that a value must satisfy to have a place on the axis, by the field's kind."""
@@ -46,11 +50,15 @@ _MEASURES: Final = ("avg", "max", "min", "sum")
 
 
 def fields(session: Session, request: Document) -> Document:
-    """Return the fields that can be charted, from the first documents of the query."""
+    """Return the fields that can be charted, from the first documents of the query.
+
+    `grouped` says that each result already summarizes a group, so that counting them shows nothing.
+    """
+    query = query_of(session, request)
     kinds: dict[tuple[str, ...], Counter[str]] = {}
     values: dict[tuple[str, ...], set[str]] = {}
     lists = set()
-    for row in query_of(session, request).aggregate({"$limit": SAMPLE}):
+    for row in query.aggregate({"$limit": SAMPLE}):
         for path, value, in_list in _leaves(row, ()):
             if in_list:
                 lists.add(path)
@@ -68,7 +76,8 @@ def fields(session: Session, request: Document) -> Document:
         }
         for path, counts in kinds.items()
     ]
-    return {"fields": rows}
+    grouped = any(_GROUPING_STAGES & stage.keys() for stage in query.pipeline or ())
+    return {"fields": rows, "grouped": grouped}
 
 
 def field_name(path: Sequence[str]) -> str:
@@ -94,6 +103,8 @@ def _kind(value: Any) -> str:
     if isinstance(value, DatetimeMS):
         return "date"
     if isinstance(value, str) and value:  # an empty cell says nothing about its column
+        if _PERIOD.fullmatch(value):
+            return "period"
         return "day" if _ISO_DAY.fullmatch(value) else "text"
     return ""
 
@@ -123,7 +134,7 @@ def chart(session: Session, request: Document) -> Document:
     chartable = {"x": {**_CHARTABLE[str(kind)], "$not": {"$type": "array"}}}
     skipped = query.aggregate(*stages, {"$match": {"$nor": [chartable]}}, {"$count": "n"})
     grouping = _Grouping(query, [*stages, {"$match": chartable}], accumulator)
-    build = _categories if kind == "text" else _numbers if kind == "number" else _times
+    build = {"number": _numbers, "period": _periods, "text": _categories}.get(str(kind), _times)
     return {**build(grouping), "skipped": skipped[0]["n"] if skipped else 0}
 
 
@@ -161,6 +172,13 @@ class _Grouping:
             for row in rows
         ]
 
+    def sorted_keys(self) -> list[Any] | None:
+        """Return the axis values of a pipeline that sorts a few results, in its order."""
+        if not any("$sort" in stage for stage in self._query.pipeline or ()):
+            return None
+        rows = self._query.aggregate(*self._stages, {"$limit": BARS_MAX + 1})
+        return [row["x"] for row in rows] if len(rows) <= BARS_MAX else None
+
     def bounds(self) -> tuple[Any, Any] | None:
         group = {"_id": None, "low": {"$min": "$x"}, "high": {"$max": "$x"}}
         rows = self._query.aggregate(*self._stages, {"$group": group})
@@ -169,13 +187,25 @@ class _Grouping:
 
 def _categories(grouping: _Grouping) -> Document:
     rows = grouping.by("$x", BARS_MAX + 1, {"value": -1})
+    if (keys := grouping.sorted_keys()) is None:
+        return _labeled(rows, BARS_MAX, "height")
+    places = {format_value(key): place for place, key in reversed(list(enumerate(keys)))}
+    rows.sort(key=lambda row: places.get(format_value(row[0]), len(keys)))
+    return _labeled(rows, BARS_MAX, "query")
+
+
+def _periods(grouping: _Grouping) -> Document:
+    return _labeled(grouping.by("$x", _TIME_BARS_MAX + 1), _TIME_BARS_MAX, "value")
+
+
+def _labeled(rows: list[tuple[Any, Any]], limit: int, order: str) -> Document:
     # Quotation marks are needed only to distinguish a string from another type, such as "1" from 1.
     bare = all(type(key) is str for key, _ in rows)
     bars = [
         {"label": key if bare and key.strip() else format_value(key), "value": value}
-        for key, value in rows[:BARS_MAX]
+        for key, value in rows[:limit]
     ]
-    return {"bars": bars, "order": "height", "more": len(rows) > BARS_MAX, "scale": "category"}
+    return {"bars": bars, "order": order, "more": len(rows) > limit, "scale": "category"}
 
 
 def _numbers(grouping: _Grouping) -> Document:

@@ -1,6 +1,7 @@
 """API calls for a collection's metadata: its kind, size, options and indexes.
 
-Statistics need more privileges than reading does, so those that the user lacks are omitted.
+Statistics need more privileges than reading does, and every shard. If they are missing, `gap` says
+why.
 """
 
 from __future__ import annotations
@@ -12,8 +13,9 @@ from pymongo.collection import Collection
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
+from psdb.dashboard.data.availability import read_part
 from psdb.dashboard.data.document_text import format_value
-from psdb.dashboard.data.queries import QUERY_MS, collection_of, exact, parse_field, required_text
+from psdb.dashboard.data.queries import collection_of, exact, new_name, parse_field, required_text
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
@@ -31,16 +33,18 @@ _UNAVAILABLE: Final = (
 def describe(session: Session, request: Document) -> Document:
     """Return a collection's kind, options, sizes and shard key. A missing one has no kind."""
     collection = collection_of(session, request)
-    entries = list_collections(collection.database, {"name": collection.name})
-    if not entries:
-        return {"kind": None}
+    database = collection.database
+    entries = list_collections(database, {"name": collection.name})
+    if not entries:  # without this privilege, the list lacks what the user may not read
+        listing = read_part(lambda: database.command("listCollections", filter={"name": ""}))
+        return {"kind": None} | ({"gap": listing["gap"]} if "gap" in listing else {})
     kind, options = entries[0]["type"], entries[0].get("options", {})
     shard_key = _shard_key(collection)
     return {
         "kind": "capped" if options.get("capped") else kind,
         "options": [[name, _format(value)] for name, value in options.items()],
         "shardKey": shard_key and _format(shard_key.spec),
-        **({} if kind == "view" else statistics(collection.database, collection.name)),
+        **({} if kind == "view" else read_part(lambda: statistics(database, collection.name))),
     }
 
 
@@ -59,10 +63,11 @@ def list_collections(database: Database[Document], condition: Document) -> list[
 
 def statistics(database: Database[Document], name: str) -> Document:
     """Return a collection's sizes. It is given by name, because PyMongo rejects some valid ones."""
-    stats = _stats(database, name)
+    stats = database.command("collStats", name)
     if stats.get("sharded"):
         stats |= _without_orphans(database, name, stats)
-    return {field: int(stats[field]) for field in _SIZES if field in stats}
+    sizes = {field: int(stats[field]) for field in _SIZES if field in stats}
+    return sizes | {"sharded": bool(stats.get("sharded"))}
 
 
 def _without_orphans(database: Database[Document], name: str, stats: Document) -> Document:
@@ -76,8 +81,9 @@ def _without_orphans(database: Database[Document], name: str, stats: Document) -
 def indexes(session: Session, request: Document) -> Document:
     """List the indexes with their sizes, and their use summed over the shards."""
     collection = collection_of(session, request)
-    sizes = _stats(collection.database, collection.name).get("indexSizes", {})
-    usage = _if_available(lambda: collection.aggregate([{"$indexStats": {}}], maxTimeMS=QUERY_MS))
+    stats = read_part(lambda: collection.database.command("collStats", collection.name))
+    use = read_part(lambda: {"rows": list(collection.aggregate([{"$indexStats": {}}]))})
+    sizes, usage = stats.get("indexSizes", {}), use.get("rows", [])
     specs, shard_key = list(map(dict, collection.list_indexes())), _shard_key(collection)
     supporting = [spec for spec in specs if shard_key and shard_key.is_supported_by(spec)]
     # The server keeps the last index of a shard key, unless that key is hashed.
@@ -102,7 +108,10 @@ def indexes(session: Session, request: Document) -> Document:
                 "since": min((int(row["since"]) for row in accesses), default=None),
             }
         )
-    return {"indexes": rows}
+    gaps = [
+        f"{name}: {one['gap']}" for name, one in (("Size", stats), ("Uses", use)) if "gap" in one
+    ]
+    return {"indexes": rows, "gaps": gaps if rows else []}
 
 
 def create_index(session: Session, request: Document) -> Document:
@@ -114,7 +123,7 @@ def create_index(session: Session, request: Document) -> Document:
     if "key" in options:
         raise BadRequestError("options: the fields belong in Keys")
     if request.get("name"):
-        options["name"] = str(request["name"])
+        options["name"] = new_name(request, "name")
     if request.get("unique"):
         options["unique"] = True
     name = "_".join(f"{field}_{order}" for field, order in keys.items())
@@ -138,11 +147,6 @@ def hide_index(session: Session, request: Document) -> Document:
     index = {"name": required_text(request, "name"), "hidden": bool(request.get("hidden"))}
     collection.database.command({"collMod": collection.name, "index": index})
     return {}
-
-
-def _stats(database: Database[Document], name: str) -> Document:
-    replies = _if_available(lambda: [database.command("collStats", name)])
-    return replies[0] if replies else {}
 
 
 def _if_available(read: Callable[[], Iterable[Any]]) -> list[Any]:

@@ -13,6 +13,7 @@ from typing import Any, Final
 from pymongo.collection import Collection
 from pymongo.errors import BulkWriteError
 
+from psdb.dashboard import changes
 from psdb.dashboard.data.cell_text import read_like
 from psdb.dashboard.data.document_text import (
     editable_text,
@@ -53,14 +54,19 @@ def load(session: Session, request: Document) -> Document:
 
 def insert(session: Session, request: Document) -> Document:
     """Insert a document or an array of documents."""
-    documents = [raw_document(raw) for raw in parse_documents(str(request["text"]))]
+    documents = parse_documents(str(request["text"]))
     try:
-        raw_collection(collection_of(session, request)).insert_many(documents)
+        raw_collection(collection_of(session, request)).insert_many(map(raw_document, documents))
     except BulkWriteError as error:
         failure = (error.details["writeErrors"] or error.details["writeConcernErrors"])[0]
-        inserted = error.details["nInserted"]
-        progress = f" ({inserted} of {len(documents)} documents were inserted)" if inserted else ""
-        raise BadRequestError(describe_rejection(failure) + progress) from None
+        reason, inserted = describe_rejection(failure), error.details["nInserted"]
+        if changes.leaves_outcome_open(error):
+            raise changes.incomplete(reason, changes.UNKNOWN_OUTCOME) from None
+        if not inserted:
+            raise BadRequestError(reason) from None
+        made = f"{inserted} of {len(documents)} documents were inserted; the editor has the others."
+        rest = ",\n".join(map(editable_text, documents[inserted:]))
+        raise changes.incomplete(reason, made, remainingText=f"[{rest}]") from None
     return {"inserted": len(documents)}
 
 

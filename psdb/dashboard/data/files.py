@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any, BinaryIO, Final
 
+from pymongo.collection import Collection
 from pymongo.errors import PyMongoError
 
-from psdb.cli.messages import error_summary
+from psdb.dashboard import changes
+from psdb.dashboard.data.availability import read_part
+from psdb.dashboard.data.collection_info import list_collections
 from psdb.dashboard.data.display import display_text
-from psdb.dashboard.data.queries import collection_of, query_of
-from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.data.queries import collection_of, new_name, query_of
+from psdb.dashboard.errors import BadRequestError, describe_failure
 from psdb.dashboard.sessions import Session
-from psdb.tools.transfer.errors import Problem
+from psdb.tools.transfer.errors import Problem, TransferError
 from psdb.tools.transfer.exporting.exporter import export_documents
 from psdb.tools.transfer.importing.loader import LoadResult, load
-from psdb.tools.transfer.importing.reader import read_input
+from psdb.tools.transfer.importing.reader import CheckedInput, read_input
 from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions, split_names
 from psdb.tools.transfer.raw_documents import collection_uuid
 from psdb_base.documents.values import Document
@@ -27,6 +33,17 @@ _PREVIEW_DOCUMENTS: Final = 5
 _PROBLEMS_MAX: Final = 10
 _COLUMN_TYPE: Final = "columnType."
 """The prefix of the parameters that declare a type, as in `columnType.day=date`."""
+_DECLARED_AS: Final = {
+    "array": "json",
+    "binData": "binary(base64)",
+    "bool": "boolean",
+    "long": "int64",
+    "mixed": "auto",
+    "number": "double",
+    "object": "json",
+    "text": "string",
+}
+"""The names that detection gives to types, with the closest type that can be declared."""
 _SWITCHES: Final = {
     "basicTypes": "basic_types",
     "headerline": "header_line",
@@ -63,10 +80,10 @@ def import_file(session: Session, request: Document, file: BinaryIO) -> Document
     name, write_options = str(request.get("name") or ""), _write_options(request)
     keep_cells = write_options.mode != "insert"
     read_options = replace(_read_options(request), keep_cells=keep_cells)
-    reading = read_input(
-        file, read_options, collection=collection, name=name, size_limit=UPLOAD_BYTES_MAX
-    )
-    with reading as checked:
+    exists = bool(list_collections(collection.database, {"name": collection.name}))
+    if not exists:
+        new_name(request, "collection")
+    with _reading(file, read_options, collection, name) as checked:
         reply = {
             "summary": checked.summary,
             "count": checked.count,
@@ -75,15 +92,19 @@ def import_file(session: Session, request: Document, file: BinaryIO) -> Document
         }
         if request.get("preview"):
             documents = list(map(display_text, checked.preview(_PREVIEW_DOCUMENTS)))
-            return reply | {"documents": documents, "errors": _texts(checked.errors)}
+            stored = exists and read_part(lambda: {"count": collection.estimated_document_count()})
+            errors = _texts(checked.errors)
+            return reply | {"documents": documents, "errors": errors, "existing": stored}
         result = LoadResult()
         try:
             load(collection, checked, write_options, result)
-        except PyMongoError as error:
-            if not result.written:
+        except (PyMongoError, TransferError) as error:
+            is_open = isinstance(error, PyMongoError) and changes.leaves_outcome_open(error)
+            if not (result.written or is_open):
                 raise
-            message = f"{error_summary(error)} (after {result.written} documents were imported)"
-            raise BadRequestError(message) from None
+            reason = describe_failure(error) if isinstance(error, PyMongoError) else str(error)
+            made = f"{result.written:,} documents were imported; it is unknown whether more were."
+            raise changes.incomplete(reason, made) from None
     return reply | {
         "written": result.written,
         "unchanged": result.unchanged,
@@ -91,6 +112,28 @@ def import_file(session: Session, request: Document, file: BinaryIO) -> Document
         "errors": _texts(result.errors),
         "writeWarnings": _texts(result.warnings),
     }
+
+
+@contextmanager
+def _reading(
+    file: BinaryIO, options: ReadOptions, collection: Collection[Document], name: str
+) -> Iterator[CheckedInput]:
+    """Check a file. A column's type may also be declared by a name that the preview shows."""
+    read = partial(read_input, file, collection=collection, name=name, size_limit=UPLOAD_BYTES_MAX)
+    types = {column: text.strip() for column, text in options.column_types.items() if text.strip()}
+    if _DECLARED_AS.keys() & types.values():
+        # Such a name confirms the detection, if that agrees: `number` keeps integers as they are.
+        others = {column: text for column, text in types.items() if text not in _DECLARED_AS}
+        with read(replace(options, column_types=others)) as checked:
+            detected = checked.column_types
+        file.seek(0)
+        types = others | {
+            column: _DECLARED_AS[text]
+            for column, text in types.items()
+            if column not in others and text != detected.get(column)
+        }
+    with read(replace(options, column_types=types)) as checked:
+        yield checked
 
 
 def _texts(problems: list[Problem]) -> list[str]:

@@ -25,10 +25,14 @@ _COUNTS: Final = {"docs": "totalDocsExamined", "keys": "totalKeysExamined"}
 def summarize(reply: Document, elapsed_ms: int) -> Document:
     """Return the `parts` of a plan, the router's first, their `total`, and the `orphans` in it."""
     merge = reply.get("executionStats", {}).get("executionStages", {})
-    if "shards" in merge:
-        plans = {one["shardName"]: one for one in reply["queryPlanner"]["winningPlan"]["shards"]}
-        shards = [_query(one["shardName"], plans[one["shardName"]], one) for one in merge["shards"]]
-        router = _router(merge["stage"], reply["executionStats"]["nReturned"])
+    winner = reply.get("queryPlanner", {}).get("winningPlan", {})
+    if "shards" in winner:
+        runs = {one["shardName"]: one for one in merge.get("shards", ())}
+        shards = [
+            _query(one["shardName"], one, runs.get(one["shardName"], {}))
+            for one in winner["shards"]
+        ]
+        router = _router(winner["stage"], reply.get("executionStats", {}).get("nReturned", 0))
     elif "shards" in reply:
         shards = [_server(name, one) for name, one in reply["shards"].items()]
         router = _router("SHARD_MERGE", sum(one["returned"] for one in shards))

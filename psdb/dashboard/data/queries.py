@@ -13,7 +13,7 @@ from pymongo.collection import Collection
 from pymongo.database import Database
 from pymongo.errors import InvalidName
 
-from psdb.dashboard.errors import HOW_TO_WRITE, BadRequestError
+from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb.tools.notation import NotationError, parse
 from psdb.tools.transfer.raw_documents import RAW_OPTIONS
@@ -32,6 +32,14 @@ def required_text(request: Document, name: str) -> str:
     if value is None or value == "":
         raise BadRequestError(f"{name}: a value is required")
     return str(value)
+
+
+def new_name(request: Document, field: str) -> str:
+    """Return a name that is about to be stored. A space at either end would be invisible."""
+    name = required_text(request, field)
+    if name != name.strip():
+        raise BadRequestError(f'{field}: "{name}" begins or ends with a space; remove it')
+    return name
 
 
 def database_of(session: Session, request: Document) -> Database[Document]:
@@ -178,11 +186,8 @@ def query_of(session: Session, request: Document, *, writes: bool = False) -> Qu
         _parse_count(find, "querySkip", "skip"),  # `skip` and `limit` select a page
         _parse_count(find, "queryLimit", "limit"),
     )
-    if query.writes and not session.may_write:
-        raise BadRequestError(
-            "$out and $merge are not allowed: this dashboard is read-only for pipelines; "
-            f"{HOW_TO_WRITE}"
-        )
+    if query.writes and session.write_refusal:
+        raise BadRequestError(f"$out and $merge are not allowed: {session.write_refusal}")
     if query.writes and not writes:
         raise BadRequestError("$out and $merge run only when you press Run on the Documents tab")
     return query

@@ -6,20 +6,12 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, Final
 
-import pymongo
 from pymongo.errors import PyMongoError
 
-from psdb.cli.messages import error_summary
 from psdb.dashboard.data.display import display_text
 from psdb.dashboard.data.document_text import format_value
-from psdb.dashboard.data.queries import (
-    QUERY_MS,
-    Query,
-    collection_of,
-    exact,
-    parse_collation,
-    parse_pipeline,
-)
+from psdb.dashboard.data.queries import Query, collection_of, exact, parse_collation, parse_pipeline
+from psdb.dashboard.errors import describe_failure
 from psdb.dashboard.sessions import Session
 from psdb.tools.constructors import CONSTRUCTORS
 from psdb_base.documents.values import Document
@@ -77,21 +69,20 @@ def stages(session: Session, request: Document) -> Document:
     pipeline = parse_pipeline(request) or []
     query = Query(collection_of(session, request), {}, {}, {}, [], parse_collation(request))
     rows: list[Document] = []
-    with pymongo.timeout(QUERY_MS / 1000):  # for all stages together
-        for count, stage in enumerate(pipeline, 1):
-            query = replace(query, pipeline=pipeline[:count])
-            rows.append({"name": next(iter(stage), ""), "text": format_value(exact(stage))})
-            if query.writes:
-                rows[-1]["error"] = "A stage that writes is not previewed."
-                break
-            try:
-                results = list(query.results(0, _STAGE_DOCUMENTS + 1))
-            except PyMongoError as error:
-                rows[-1]["error"] = error_summary(error)
-                break
-            shown = map(bson_codec.decode, results[:_STAGE_DOCUMENTS])
-            rows[-1] |= {
-                "documents": list(map(display_text, shown)),
-                "more": len(results) > _STAGE_DOCUMENTS,
-            }
+    for count, stage in enumerate(pipeline, 1):
+        query = replace(query, pipeline=pipeline[:count])
+        rows.append({"name": next(iter(stage), ""), "text": format_value(exact(stage))})
+        if query.writes:
+            rows[-1]["error"] = "A stage that writes is not previewed."
+            break
+        try:
+            results = list(query.results(0, _STAGE_DOCUMENTS + 1))
+        except PyMongoError as error:
+            rows[-1]["error"] = describe_failure(error)
+            break
+        shown = map(bson_codec.decode, results[:_STAGE_DOCUMENTS])
+        rows[-1] |= {
+            "documents": list(map(display_text, shown)),
+            "more": len(results) > _STAGE_DOCUMENTS,
+        }
     return {"stages": rows}

@@ -72,8 +72,8 @@ class Catalog:
             for shard in topology.shards(client)
         ]
         self.routers = [row["_id"] for row in topology.routers(client)]
-        config_servers = topology.config_servers(client)
-        self.config = [] if config_servers is None else config_servers.addresses
+        if config_servers := topology.config_servers(client):
+            self.config = config_servers.addresses
         rows = config["collections"].find({"uuid": {"$exists": True}}).sort("_id")
         cache = {}
         for row in rows.limit(COLLECTIONS_MAX):

@@ -5,6 +5,8 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
+from collections.abc import Callable, Iterable
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
@@ -12,14 +14,16 @@ from msgspec.structs import replace
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
-from psdb.cli.messages import error_summary
+from psdb.dashboard.errors import describe_failure
 from psdb.dashboard.monitoring.balance import read_balance
 from psdb.dashboard.monitoring.catalog import Catalog
-from psdb.dashboard.monitoring.operation_rows import APP_NAME, without_router_copies
+from psdb.dashboard.monitoring.operation_rows import APP_NAME, request_rows, without_router_copies
+from psdb.dashboard.monitoring.own_reads import OwnReadCounter
+from psdb.dashboard.monitoring.readings import Reading, describe_gaps
 from psdb.dashboard.monitoring.schedule import POLL_SECONDS, Step
 from psdb.dashboard.monitoring.server_monitor import (
     KINDS,
-    OwnReadCounter,
+    STATUS_MS,
     ServerMonitor,
     with_current_health,
 )
@@ -32,7 +36,6 @@ from psdb_server.diagnostics.survey import Answer
 
 POINTS_KEPT: Final = 300
 """The number of chart points kept, one per second."""
-SILENT_SECONDS: Final = 4.0
 _TIMEOUT_MS: Final = 3000
 _RATE_MIN: Final = 0.5
 """The lowest rate of operations per second for which a mean latency is shown."""
@@ -43,6 +46,8 @@ _BALANCE_SECONDS: Final = 2.0
 _BALANCE_SECONDS_MAX: Final = 30.0
 _BALANCE_SHARE: Final = 0.05
 """Between these two intervals, reading the balance takes this share of the time."""
+_OPERATIONS_MAX: Final = 100
+_MAY_BE_PRIMARY: Final = ("CONNECTING", "PRIMARY", "STANDALONE", "UNKNOWN")
 
 
 class ClusterMonitor:
@@ -51,20 +56,21 @@ class ClusterMonitor:
     Args:
         seeds: The addresses given on the command line.
         login: The `MongoClient` arguments for authentication and TLS.
+        own_reads: Counts the reads of all monitors of the dashboard.
 
     Attributes:
         client: The client for the page's queries.
     """
 
-    def __init__(self, seeds: list[str], login: Document) -> None:
+    def __init__(self, seeds: list[str], login: Document, own_reads: OwnReadCounter) -> None:
         self._login = login
         self._seeds = seeds
         self.client = self._connect()
-        self._own_reads = OwnReadCounter()
+        self._own_reads = own_reads
         self._servers = {seed: ServerMonitor(seed, login, self._own_reads) for seed in seeds}
         self._catalog = Catalog()
-        self._balance: Document | None = None
-        self._health: Document = {}
+        self._balance = Reading[Document | None](None)
+        self._health = Reading[Document]({})
         self._is_loading = True
         self._expected: dict[str, float] = {}
         self._points: deque[Document] = deque(maxlen=POINTS_KEPT)
@@ -86,6 +92,9 @@ class ClusterMonitor:
             **{**self._login, **more},
         )
 
+    def _connect_for_polling(self) -> MongoClient[Document]:
+        return self._connect(event_listeners=[self._own_reads], socketTimeoutMS=STATUS_MS)
+
     def _start_monitor(self, address: str) -> ServerMonitor:
         if address in self._catalog.addresses():
             return ServerMonitor(address, self._login, self._own_reads, self._relay)
@@ -105,6 +114,8 @@ class ClusterMonitor:
 
     def stop(self) -> None:
         self._stopping.set()
+        with self._ticked:
+            self._ticked.notify_all()
         for server in list(self._servers.values()):
             server.stop()
         self.client.close()
@@ -127,10 +138,10 @@ class ClusterMonitor:
         """Wait for a tick later than `after`. Return the state and the chart points added since."""
         self._last_viewed = time.monotonic()
         with self._ticked:
-            self._ticked.wait_for(lambda: self._tick > after, seconds)
-            missed = self._tick - after
-            if not 0 <= missed <= POINTS_KEPT:
-                missed = POINTS_KEPT
+            if after > self._tick:  # the page has followed another session
+                after = 0
+            self._ticked.wait_for(lambda: self._tick > after or self._stopping.is_set(), seconds)
+            missed = min(self._tick - after, POINTS_KEPT)
             points = list(islice(reversed(self._points), missed))[::-1]
             return {**self._state, "tick": self._tick, "points": points}
 
@@ -152,12 +163,13 @@ class ClusterMonitor:
     def _has_viewer(self) -> bool:
         return time.monotonic() - self._last_viewed < _VIEWER_TIMEOUT_SECONDS
 
-    def _has_router(self) -> bool:
+    @property
+    def has_router(self) -> bool:
         return any(topology.is_router(server.hello) for server in self._servers.values())
 
     def _is_discovered(self) -> bool:
         """Return whether the catalog has been read and each of the servers has been tried."""
-        if self._has_router() and not self._catalog.is_read:
+        if self.has_router and not self._catalog.is_read:
             return False
         self._update_monitors()
         return all(server.polled.is_set() for server in self._servers.values())
@@ -186,27 +198,44 @@ class ClusterMonitor:
 
     def _client_facing(self) -> list[ServerMonitor]:
         """Return the routers, or all servers if there is no router."""
-        servers = list(self._servers.values())
-        routers = [server for server in servers if topology.is_router(server.hello)]
-        return routers or servers
+        return self._routers() or list(self._servers.values())
+
+    def _routers(self) -> list[ServerMonitor]:
+        return [
+            server
+            for server in self._servers.values()
+            if topology.is_router(server.hello) or server.address in self._catalog.routers
+        ]
+
+    def _reporter(self) -> ServerMonitor | None:
+        """Return a router that answers."""
+        return next(filter(self._is_answering, self._routers()), None)
+
+    def _is_answering(self, server: ServerMonitor) -> bool:
+        return server.state["role"] not in ("CONNECTING", "DOWN") and not server.is_silent
 
     def _collect_operations(self, *, wanted: bool) -> None:
-        """Collect running operations from one router, which covers all shards, or every member."""
-        front = [server for server in self._client_facing() if server.state["role"] != "DOWN"]
-        if front and topology.is_router(front[0].hello):
-            front = front[:1]
+        """Have each client-facing server list its operations, and one router the shards' too."""
+        front = self._client_facing() if wanted else []
+        reporter = self._reporter()
         for server in self._servers.values():
-            if not wanted or server not in front:
-                server.operations = None
-            elif server.operations is None:
-                server.operations = []
+            server.lists_operations = server in front
+            server.lists_shards = wanted and server is reporter
+
+    def _operations(self) -> list[Document]:
+        servers = list(filter(self._is_answering, self._client_facing()))
+        return request_rows(
+            [(one.address, entry) for one in servers for entry in one.operations.value],
+            [(one.address, entry) for one in servers for entry in one.shard_operations.value],
+        )[:_OPERATIONS_MAX]
 
     def _point(self) -> Document:
-        total = dict.fromkeys(_SUMMED, 0.0)
-        for server in self._client_facing():
-            for name, rate in server.rates.items():
-                total[name] += rate
-        point: Document = {name: round(total[name], 1) for name in (*KINDS, "command")}
+        """Return the load of the servers that report it. If none does, it is unknown, not zero."""
+        rates = [one.rates for one in self._client_facing() if self._is_answering(one)]
+        total = {name: sum(one.get(name, 0.0) for one in rates) for name in _SUMMED}
+        point: Document = {
+            name: round(total[name], 1) if any(rates) else None for name in (*KINDS, "command")
+        }
         point["readMs"] = _mean(total["readMicros"], total["reads"])
         point["writeMs"] = _mean(total["writeMicros"], total["writes"])
         return point
@@ -215,9 +244,9 @@ class ClusterMonitor:
         return [entry for server in tuple(self._servers.values()) for entry in tuple(server.slow)]
 
     def _findings(self) -> list[findings.Finding]:
-        if self._has_router():
+        if self.has_router:
             reached = {server.name: server.address for server in self._client_facing()}
-            found = findings.parse(self._health)
+            found = findings.parse(self._health.value)
             return [replace(one, run_on=reached.get(one.run_on, one.run_on)) for one in found]
         servers = with_current_health(list(self._servers.values()))
         return verdict.reach([Answer.of(s.address, s.hello, s.health) for s in servers]).findings
@@ -231,42 +260,73 @@ class ClusterMonitor:
         )
         events = [row for server in servers for row in tuple(server.history.events)]
         events = sorted([*events, *self._catalog.moves], key=lambda row: -row["at"])
+        sets = self._sets()
         return {
             "loading": self._is_loading,
             "findings": findings.documents(self._findings()),
-            "sets": self._sets(),
-            "routers": [
-                self._row(server)
-                for server in servers
-                if topology.is_router(server.hello) or server.address in self._catalog.routers
-            ],
+            "sets": sets,
+            "routers": list(map(self._row, self._routers())),
             "chunks": self._catalog.chunks,
             "shards": [row["name"] for row in self._catalog.shards],
             "zones": self._catalog.zones,
-            "balance": self._balance,
-            "catalogError": self._catalog.error,
+            "balance": self._balance.value if self._reporter() else None,
+            "gaps": self._gaps(sets),
             "unprotected": [server.address for server in servers if server.unprotected],
             "events": events[:EVENTS_KEPT],
             "slow": slow[-100:][::-1],
-            "operations": sorted(
-                (row for server in servers for row in server.operations or ()),
-                key=lambda row: -row["ms"],
-            )[:100],
+            "operations": self._operations(),
         }
+
+    def _gaps(self, sets: list[Document]) -> dict[str, list[str]]:
+        """Return, for each panel of the page, the sources that it lacks and the reasons."""
+
+        def of(
+            servers: Iterable[ServerMonitor], gap: Callable[[ServerMonitor], str]
+        ) -> list[tuple[str, str]]:
+            return [
+                (one.address, gap(one) if self._is_answering(one) else "no answer")
+                for one in servers
+            ]
+
+        servers, front = list(self._servers.values()), self._client_facing()
+        # That a server is down is itself an event and a finding, so nothing is missing for it.
+        not_down = [one for one in servers if self._row(one)["role"] not in ("DOWN", "SILENT")]
+        status = of(not_down or servers, lambda one: one.status_gap)
+        catalog = [("The list of shards", self._catalog.error)]
+        if self._catalog.shards and not self._catalog.config:
+            catalog.append(("The config servers", "the router does not list them to this user"))
+        shards = [("The shards", one.shard_operations.gap) for one in front if one.lists_shards]
+        # The balancer's report involves every set, and may be older than an outage.
+        balancer = [("The balancer", self._balance.gap)] + [
+            (one["name"], "no primary")
+            for one in sets
+            if not any(row["role"] in _MAY_BE_PRIMARY for row in one["members"])
+        ]
+        is_sharded = self.has_router
+        gaps = {
+            "balancer": balancer if is_sharded else [],
+            "chunks": [("The chunks", self._catalog.error)],
+            "events": status + catalog,
+            "findings": [("The router's report", self._health.gap)] if is_sharded else status,
+            "load": of(front, lambda one: one.status_gap),
+            "operations": of(front, lambda one: one.operations.gap) + shards,
+            "servers": catalog,
+            "slow": of(servers, lambda one: one.log.gap),
+        }
+        if is_sharded and not self._reporter():  # their own reads take long to fail
+            for panel in ("balancer", "chunks", "findings"):
+                gaps[panel] = [(one.address, "no answer") for one in front]
+        return {panel: describe_gaps(pairs) for panel, pairs in gaps.items()}
 
     def _row(self, server: ServerMonitor) -> Document:
         """Return a server's row. The last known role of an unresponsive server is not shown."""
-        silent = time.monotonic() - server.last_response
-        is_missing = silent > SILENT_SECONDS or server.state["role"] == "DOWN"
-        if is_missing and (row := self._unseen(server)):
+        state, is_silent = server.state, server.is_silent
+        if (is_silent or state["role"] == "DOWN") and (row := self._unseen(server)):
             return row
-        if silent > SILENT_SECONDS and server.state["role"] != "DOWN":
-            return {
-                "address": server.address,
-                "role": "SILENT",
-                "reason": f"no response for {int(silent)} s",
-            }
-        return server.state
+        if is_silent and state["role"] != "DOWN":
+            reason = f"no response for {int(time.monotonic() - server.last_response)} s"
+            return {"address": server.address, "role": "SILENT", "reason": reason}
+        return state
 
     def _unseen(self, server: ServerMonitor) -> Document | None:
         """Return the row of a server that does not answer, unless it is known to be down."""
@@ -276,7 +336,7 @@ class ClusterMonitor:
             return None
         if address in self._catalog.routers and not self._catalog.error:
             role, note = "ROUTER", "it has reported to the config servers within a minute"
-        elif self._has_router():
+        elif self.has_router:
             role, note = "UNKNOWN", server.obstacle or ""
         else:
             role, note = "UNKNOWN", "no other member misses it"
@@ -287,19 +347,18 @@ class ClusterMonitor:
         sets = []
         for group in self._catalog.sets():
             rows = [self._member(address) for address in group["addresses"]]
-            sets.append({**group, "members": self._with_lag(rows)})
+            sets.append({**group, "members": self._with_lag(rows), "needsPrimary": True})
         if sets:
             return sets
-        members = [
-            server for server in self._servers.values() if not topology.is_router(server.hello)
-        ]
+        members = [server for server in self._servers.values() if server not in self._routers()]
         if not members:
             return []
         name = next(
             (server.hello["setName"] for server in members if "setName" in server.hello), ""
         )
         rows = [self._member(server.address) for server in members]
-        return [{"name": name or "server", "role": "", "members": self._with_lag(rows)}]
+        group = {"name": name or "server", "role": "", "needsPrimary": bool(name)}
+        return [group | {"members": self._with_lag(rows)}]
 
     def _with_lag(self, rows: list[Document]) -> list[Document]:
         """Add each secondary's replication lag.
@@ -324,7 +383,8 @@ class ClusterMonitor:
         if server is None:
             inside = address.startswith(topology.IN_PROCESS)
             if inside:
-                return {"address": "in the router's process", "role": "PRIMARY", "inside": True}
+                role = "PRIMARY" if self._reporter() else "DOWN"
+                return {"address": "in the router's process", "role": role, "inside": True}
             return {"address": address, "role": "CONNECTING"}
         row = dict(self._row(server))
         written = server.hello.get("lastWrite", {}).get("lastWriteDate")
@@ -336,44 +396,49 @@ class ClusterMonitor:
 
     def _read_catalog(self) -> None:
         """Refresh the catalog every second if the deployment has a router."""
-        client = self._connect(event_listeners=[self._own_reads])
+        client = self._connect_for_polling()
         while not self._stopping.wait(Step.READ_CATALOG.delay(time.monotonic())):
-            if not self._has_router():
+            if not self.has_router:
                 continue
             try:
                 self._catalog.refresh(client)
                 self._catalog.error = ""
             except PyMongoError as error:
-                self._catalog.error = error_summary(error)
+                self._catalog.error = describe_failure(error)
             self._catalog.is_read = True
         client.close()
 
     def _read_health(self) -> None:
-        """Refresh a sharded cluster's findings while a page is open."""
-        with self._connect() as client:
-            while not self._stopping.wait(_HEALTH_SECONDS):
-                try:
-                    is_wanted = self._has_router() and self._has_viewer()
-                    self._health = client.admin.command("psdbHealth") if is_wanted else {}
-                except PyMongoError:  # the routers are down
-                    self._health = {}
+        with self._connect_for_polling() as client:
+            read = partial(client.admin.command, "psdbHealth")
+            self._refresh_while_viewed(self._health, read, lambda _: _HEALTH_SECONDS)
 
     def _read_balance(self) -> None:
-        """Refresh the balancer's report and the data sizes while a page is open."""
-        with self._connect(event_listeners=[self._own_reads]) as client:
-            seconds = POLL_SECONDS / 4
-            while not self._stopping.wait(seconds):
-                if not (self._catalog.is_read and self._has_viewer()):
-                    seconds = POLL_SECONDS / 4
-                    continue
+        def pause(seconds: float) -> float:
+            if self._balance.gap:  # the time was spent waiting, not working
+                return _BALANCE_SECONDS
+            return min(max(_BALANCE_SECONDS, seconds / _BALANCE_SHARE), _BALANCE_SECONDS_MAX)
+
+        with self._connect_for_polling() as client:
+            self._refresh_while_viewed(
+                self._balance,
+                lambda: read_balance(client, [row["ns"] for row in self._catalog.chunks]),
+                pause,
+            )
+
+    def _refresh_while_viewed(
+        self, reading: Reading[Any], read: Callable[[], Any], pause: Callable[[float], float]
+    ) -> None:
+        """Refresh a reading of a sharded cluster. `pause` takes the duration of the last one."""
+        seconds = 0.0
+        while not self._stopping.wait(seconds):
+            if self._catalog.is_read and self._has_viewer():
                 began = time.monotonic()
-                try:
-                    namespaces = [row["ns"] for row in self._catalog.chunks]
-                    self._balance = read_balance(client, namespaces)
-                except PyMongoError:  # the page shows the catalog's error
-                    self._balance = None
-                share = (time.monotonic() - began) / _BALANCE_SHARE
-                seconds = min(max(_BALANCE_SECONDS, share), _BALANCE_SECONDS_MAX)
+                reading.refresh(read)
+                seconds = pause(time.monotonic() - began)
+            else:
+                reading.discard()
+                seconds = POLL_SECONDS / 4
 
 
 def _mean(total_micros: float, count: float) -> float | None:

@@ -9,6 +9,7 @@ from typing import Final
 
 from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.index_advice import suggest_indexes
+from psdb.dashboard.monitoring.schedule import POLL_SECONDS
 from psdb_base.documents.values import Document
 from psdb_base.encoding import extjson
 from psdb_base.errors import MongoError
@@ -149,21 +150,56 @@ def is_monitoring_query(query: Document) -> bool:
     return False
 
 
-def operation_row(row: Document, address: str) -> Document:
-    """Convert a `currentOp` entry to a table row."""
+def request_rows(
+    own: Iterable[tuple[str, Document]], of_shards: Iterable[tuple[str, Document]]
+) -> list[Document]:
+    """Return one row for each running request, with the `parts` that must be killed to stop it.
+
+    A session runs one request at a time, so it identifies a request's parts on the shards.
+
+    Args:
+        own: The `currentOp` entries of the servers to which clients connect, with their addresses.
+        of_shards: The shards' entries, with the address of the router that has listed them.
+    """
+    rows: list[Document] = []
+    by_session: dict[bytes, Document] = {}
+    for address, entry in own:
+        row = _operation_row(entry, address) if is_user_operation(entry) else None
+        if row:
+            rows.append(row)
+        if "lsid" in entry and entry.get("active"):
+            by_session.setdefault(_session_of(entry), row or {"parts": []})
+    for address, entry in of_shards:
+        if not is_user_operation(entry):
+            continue
+        row, session = _operation_row(entry, address), _session_of(entry)
+        if session in by_session:
+            by_session[session]["parts"] += row["parts"]
+        # Only a client's connection has metadata. A server's short operation is a part of a
+        # request that has ended since, and a long one may come from a router that is out of reach.
+        elif "clientMetadata" in entry or (session and row["ms"] >= POLL_SECONDS * 1000):
+            rows.append(row)
+            if session:
+                by_session[session] = row
+    return sorted(rows, key=lambda row: -row["ms"])
+
+
+def _session_of(entry: Document) -> bytes:
+    return bytes(entry.get("lsid", {}).get("id", b""))
+
+
+def _operation_row(entry: Document, address: str) -> Document:
     command = {
         name: value
-        for name, value in row["command"].items()
+        for name, value in entry["command"].items()
         if not name.startswith("$") and name not in ("lsid", "txnNumber")
     }
     return {
-        "server": address,
-        "opid": row["opid"],
-        "ns": _namespace(row.get("ns", ""), next(iter(command), "")),
+        "parts": [{"server": address, "opid": entry["opid"]}],
+        "ns": _namespace(entry.get("ns", ""), next(iter(command), "")),
         "command": command,
-        "client": row.get("client") or row.get("client_s") or "",
-        "app": row.get("appName", ""),
-        "plan": row.get("planSummary", ""),
-        "ms": int(row.get("microsecs_running", 0)) // 1000,
-        "killed": bool(row.get("killPending")),
+        "client": entry.get("client") or entry.get("client_s") or "",
+        "app": entry.get("appName", ""),
+        "ms": int(entry.get("microsecs_running", 0)) // 1000,
+        "killed": bool(entry.get("killPending")),
     }

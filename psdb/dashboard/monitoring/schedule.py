@@ -16,8 +16,9 @@ class Step(Enum):
     """A periodic step. Its value is its offset in the period, in seconds."""
 
     READ_CATALOG = 0.0
+    """Also the turn of the other reads: running operations and logs."""
     POLL_SERVERS = 0.25
-    """Follows the catalog's reads, which can be subtracted from the load only when they end."""
+    """Follows those reads, which can be subtracted from the load only when they end."""
     PUBLISH = 0.5
 
     def delay(self, now: float) -> float:

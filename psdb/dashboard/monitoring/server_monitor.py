@@ -1,4 +1,9 @@
-"""Polling of one server, on its own thread so that a hung server does not delay the others.
+"""Polling of one server, on threads of its own so that a hung server does not delay the others.
+
+Only `hello` decides whether the server is up, because it needs no login and no other server. On a
+router, `currentOp` waits for every shard, and a login for the config servers, so either would make
+a working router appear down during their outage. Whatever else fails leaves a gap in one panel.
+One thread sends `hello` and `serverStatus`, and a second reads what may take longer.
 
 Operation rates are derived from `serverStatus` counters, and slow operations are read from the
 server's log. The dashboard's own commands are excluded from both.
@@ -9,79 +14,54 @@ from __future__ import annotations
 import json
 import threading
 import time
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from itertools import takewhile
 from typing import Final
 
+import pymongo
 from bson.errors import BSONError
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure, PyMongoError
-from pymongo.monitoring import (
-    CommandFailedEvent,
-    CommandListener,
-    CommandStartedEvent,
-    CommandSucceededEvent,
-)
 
-from psdb.cli.messages import error_summary, print_error
+from psdb.cli.messages import print_error
+from psdb.dashboard.errors import describe_failure, is_refusal
 from psdb.dashboard.monitoring.operation_rows import (
     APP_NAME,
     MONITORING_COMMANDS,
     is_monitoring_query,
     is_user_command,
-    is_user_operation,
-    operation_row,
 )
+from psdb.dashboard.monitoring.own_reads import OwnReadCounter
+from psdb.dashboard.monitoring.readings import PENDING, Reading
 from psdb.dashboard.monitoring.schedule import Step
 from psdb.dashboard.monitoring.slow_shapes import Entry
 from psdb.dashboard.monitoring.timeline import ServerHistory
 from psdb.tools import balancing, relaying, topology
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code
-from psdb_server.declarations.table import declared
 from psdb_server.diagnostics import findings
 from psdb_server.diagnostics.counters import COUNTED_SEPARATELY
+from psdb_server.diagnostics.survey import HELLO_SECONDS
 
 SLOW_KEPT: Final = 200
 _CONNECT_MS: Final = 1500
-_STATUS_MS: Final = 10_000
+STATUS_MS: Final = 10_000
+_REQUEST_SECONDS: Final = HELLO_SECONDS + 2
+"""A working router answers within this time, even for a member that does not."""
+_SHARDS_MS: Final = 2000
+_OPERATIONS_BATCH: Final = 10_000
+_SILENT_SECONDS: Final = 3.0
 _ACCESS_CHECK_EVERY: Final = 10
 _LOG_EVERY: Final = 5
 """Reading the log is the most expensive step, so an idle server's is read every fifth poll."""
 KINDS: Final = ("insert", "query", "update", "delete", "getmore")
 _COUNTED: Final = MONITORING_COMMANDS | COUNTED_SEPARATELY
 _SLOW_QUERY_ID: Final = '"id":51803,'
-
-
-class OwnReadCounter(CommandListener):
-    """Counts the dashboard's own catalog reads, so that they can be subtracted from the load."""
-
-    def __init__(self) -> None:
-        self._counts: dict[str, Counter[str]] = {}
-
-    def of(self, address: str) -> dict[str, int]:
-        """Return the reads sent to a server, keyed like the result of `counts_of`."""
-        return dict(self._counts.get(address, {}))
-
-    def started(self, event: CommandStartedEvent) -> None:
-        """Do nothing: the duration is known only when the command ends."""
-
-    def succeeded(self, event: CommandSucceededEvent | CommandFailedEvent) -> None:
-        if event.command_name in COUNTED_SEPARATELY and declared(event.command_name).is_query:
-            host, port = event.connection_id
-            counts = self._counts.setdefault(f"{host}:{port}", Counter())
-            counts.update(
-                {
-                    "getmore" if event.command_name == "getMore" else "query": 1,
-                    "reads": 1,
-                    "readMicros": event.duration_micros,
-                }
-            )
-
-    def failed(self, event: CommandFailedEvent) -> None:
-        self.succeeded(event)
+_LATENCIES: Final = ("readMicros", "writeMicros")
+_CREDENTIALS: Final = ("username", "password", "authSource", "authMechanism")
+_OWN_OPERATIONS: Final = {"$currentOp": {"allUsers": True, "localOps": True, "truncateOps": True}}
 
 
 class ServerMonitor:
@@ -96,9 +76,12 @@ class ServerMonitor:
         hello: The last `hello` response; empty before the first.
         name: The host name that the server reports, which may differ from `address`.
         rates: Per-second rates of the counters that `counts_of` returns.
+        status_gap: Why `rates`, `health` and `history` are not current, or "" if they are.
         slow: Recent slow operations, oldest first.
+        log: Whether `slow` is current.
         history: Its starts, outages and elections.
-        operations: Running operations, or None if they are not being collected.
+        operations: Its own `currentOp` entries, which are read while `lists_operations` is set.
+        shard_operations: On a router, those of all shards, while `lists_shards` is set.
         requires_login: Whether the server denied access to the last poll.
         unprotected: Whether the server has users but does not require authentication.
         health: Its findings, in the form of a reply to `psdbHealth`; empty while it is down.
@@ -114,7 +97,7 @@ class ServerMonitor:
         address: str,
         login: Document,
         own_reads: OwnReadCounter,
-        router: Callable[[], MongoClient[Document] | None] = lambda: None,
+        router: Callable[[], MongoClient[Document] | None] | None = None,
     ) -> None:
         self.address = address
         self.state: Document = {"address": address, "role": "CONNECTING"}
@@ -123,7 +106,11 @@ class ServerMonitor:
         self.rates: dict[str, float] = {}
         self.slow: deque[Entry] = deque(maxlen=SLOW_KEPT)
         self.history = ServerHistory(address)
-        self.operations: list[Document] | None = None
+        self.status_gap = PENDING
+        self.log = Reading(None)
+        self.operations = Reading[list[Document]]([])
+        self.shard_operations = Reading[list[Document]]([])
+        self.lists_operations = self.lists_shards = False
         self.requires_login = False
         self.unprotected = False
         self.health: Document = {}
@@ -132,8 +119,14 @@ class ServerMonitor:
         self.last_response = time.monotonic()
         self.obstacle: str | None = relaying.NO_ROUTER
         self.is_in_reach = False
-        self.client = _connect(address, login)
+        self.client = _connect(address, login | {"event_listeners": [own_reads]})
+        # A shard does not have the cluster's users, but tells anyone its role.
+        anonymous = {name: value for name, value in login.items() if name not in _CREDENTIALS}
+        self._greeter = self.client if anonymous == login else _connect(address, anonymous)
         self._router = router
+        self._relay: MongoClient[Document] | None = None
+        self._asked_at: float | None = None
+        self._is_busy = True
         self._own_reads = own_reads
         self._previous: tuple[float, dict[str, float]] | None = None
         self._uptime = 0
@@ -142,65 +135,99 @@ class ServerMonitor:
         self._polls = 0
         self._stopping = threading.Event()
         threading.Thread(target=self._run, name=f"watch {address}", daemon=True).start()
+        threading.Thread(target=self._run_details, name=f"read {address}", daemon=True).start()
 
     @property
     def is_observable(self) -> bool:
         """Whether a failed poll shows an outage, and not merely that the dashboard has no route."""
         return self.obstacle is None or self.is_in_reach
 
+    @property
+    def is_silent(self) -> bool:
+        """Whether a direct `hello` is overdue. A late relay says nothing about it."""
+        asked_at = self._asked_at
+        return asked_at is not None and time.monotonic() - asked_at > _SILENT_SECONDS
+
     def stop(self) -> None:
         self._stopping.set()
 
     def _run(self) -> None:
-        with self.client:
-            while not self._stopping.is_set():
-                try:
-                    self._poll()
-                except PyMongoError as error:
-                    self._failed(error)
-                except (BSONError, LookupError, TypeError, ValueError) as error:
-                    # One unexpected reply must not end the monitoring of this server.
-                    print_error(f"{self.address}: cannot read a reply: {error!r}", APP_NAME)
-                self.polled.set()
-                self._stopping.wait(Step.POLL_SERVERS.delay(time.monotonic()))
+        with self.client, self._greeter:
+            self._repeat(self._poll, Step.POLL_SERVERS)
 
-    def _failed(self, error: PyMongoError) -> None:
-        self.health = {}
-        if isinstance(error, OperationFailure) and error.code in _NOT_ALLOWED:
-            self.requires_login, self.unprotected = True, False
-            self.last_response = time.monotonic()
-            self.state = {**self.state, "role": topology.role_of(self.hello)}
-            return
-        if self.is_observable:
-            self.history.failed(self.last_response)
-        reason = error_summary(error)
-        self.state = {"address": self.address, "role": "DOWN", "reason": reason}
-        self.rates, self._previous, self.operations = {}, None, self.operations and []
+    def _run_details(self) -> None:
+        self.polled.wait()
+        self._repeat(self._read_details, Step.READ_CATALOG)
 
-    def _greet(self) -> MongoClient[Document] | None:
-        """Refresh `hello`, and return the router that relays this poll, if one does."""
-        obstacle = relaying.NO_ROUTER
-        if (router := self._router()) is not None:
+    def _repeat(self, work: Callable[[], None], step: Step) -> None:
+        while not self._stopping.is_set():
             try:
-                self.hello, self.obstacle = relaying.greet(router, self.address), None
+                work()
+            except (BSONError, LookupError, TypeError, ValueError) as error:
+                # One unexpected reply must not end the monitoring of this server.
+                print_error(f"{self.address}: cannot read a reply: {error!r}", APP_NAME)
+            self._stopping.wait(step.delay(time.monotonic()))
+
+    def _command(self, command: Document) -> Document:
+        """Run an `admin` command, by the route that the last `hello` took."""
+        with pymongo.timeout(_REQUEST_SECONDS):
+            if (router := self._relay) is None:
+                return self.client.admin.command(command)
+            return relaying.run(router, self.address, command)
+
+    # -- whether it is up -----------------------------------------------------------------------
+
+    def _poll(self) -> None:
+        try:
+            self._greet()
+            self._asked_at, self.last_response = None, time.monotonic()
+            self._read_status()
+        except PyMongoError as error:
+            if self.is_observable:
+                self.history.failed(self.last_response)
+            reason = describe_failure(error)
+            self.state = {"address": self.address, "role": "DOWN", "reason": reason}
+            self._discard_status("no answer")
+        finally:
+            self._asked_at = None
+            self.polled.set()
+
+    def _discard_status(self, reason: str) -> None:
+        self.status_gap, self.health, self.rates, self._previous = reason, {}, {}, None
+
+    def _greet(self) -> None:
+        """Refresh `hello`, through a router if one relays it."""
+        obstacle = relaying.NO_ROUTER
+        if self._router and (router := self._router()) is not None:
+            try:
+                with pymongo.timeout(_REQUEST_SECONDS):
+                    self.hello = relaying.greet(router, self.address)
             except relaying.NoRelayError as error:
                 obstacle = str(error)
             except PyMongoError:
-                self.obstacle = None
-                raise
+                if _serves_the_user(router):
+                    self.obstacle = None
+                    raise
             else:
-                return router
-        self.obstacle = obstacle
-        self.hello, self.is_in_reach = self.client.admin.command("hello"), True
-        return None
+                self._relay, self.obstacle = router, None
+                return
+        self._relay, self.obstacle, self._asked_at = None, obstacle, time.monotonic()
+        self.hello, self.is_in_reach = self._greeter.admin.command("hello"), True
 
-    def _poll(self) -> None:
-        router, client = self._greet(), self.client
-        run: Callable[[Document], Document] = client.admin.command
-        if router is not None:
-            run = partial(relaying.run, router, self.address)
-        hello, status = self.hello, run({"serverStatus": 1})
-        now = time.monotonic()
+    def _read_status(self) -> None:
+        try:
+            self._record(self._command({"serverStatus": 1}))
+        except PyMongoError as error:
+            if is_refusal(error):
+                self.requires_login, self.unprotected = True, False
+            self.state = {"address": self.address, "role": topology.role_of(self.hello)}
+            # A shard refuses the cluster's users, so the real cause is the lack of a relay.
+            cause = self.obstacle if is_refusal(error) and self._router else None
+            self._discard_status(cause or describe_failure(error))
+
+    def _record(self, status: Document) -> None:
+        hello, now = self.hello, time.monotonic()
+        own_reads = self._own_reads.of(self.address)
         self.requires_login = False
         self.name = status["host"]
         health = status.get("health", {})
@@ -209,7 +236,7 @@ class ServerMonitor:
         self.health = health | {"writable": hello["isWritablePrimary"] and not health.get("errors")}
         self.history.responded(hello, status, now)
         if self.history.is_newly_elected(hello):
-            self.history.elected(hello, run({"replSetGetStatus": 1}))
+            self.history.elected(hello, self._command({"replSetGetStatus": 1}))
         self.state = {
             "address": self.address,
             "role": topology.role_of(hello),
@@ -220,40 +247,73 @@ class ServerMonitor:
         }
         counts = counts_of(status)
         uptime = status["uptimeMillis"]
-        for name, count in self._own_reads.of(self.address).items():
+        for name, count in own_reads.items():
             counts[name] -= count
-        busy = True
         if self._previous is not None:
             then, before = self._previous
             if uptime < self._uptime:  # the server restarted, which reset its counters
                 before = dict.fromkeys(counts, 0.0)
             self.rates = rates_of(before, counts, now - then)
-            busy = any(before[name] != counts[name] for name in _LATENCIES)
+            self._is_busy |= any(before[name] != counts[name] for name in _LATENCIES)
         self._previous, self._uptime = (now, counts), uptime
-        if self._polls % _ACCESS_CHECK_EVERY == 0:
-            self.unprotected = (
-                topology.has_unenforced_users(client)
-                if router is None
-                else relaying.has_unenforced_users(router, self.address)
-            )
-        self._polls += 1
-        if busy or self._polls % _LOG_EVERY == 0:
-            self._read_log(run)
-        if self.operations is not None:
-            rows = client.admin.command("currentOp")["inprog"]
-            self.operations = [
-                operation_row(row, self.address) for row in rows if is_user_operation(row)
-            ]
-        self.last_response = now
+        self.status_gap = ""
 
-    def _read_log(self, run: Callable[[Document], Document]) -> None:
-        try:
-            lines = run({"getLog": self._log_name})["log"]
-        except OperationFailure as error:
-            if error.code in _NOT_ALLOWED or self._log_name == "global":
-                raise
-            self._log_name = "global"  # MongoDB has no log of slow queries
+    # -- everything else ------------------------------------------------------------------------
+
+    def _read_details(self) -> None:
+        if self.state["role"] == "DOWN":
+            for reading in (self.log, self.operations, self.shard_operations):
+                reading.discard("no answer")
             return
+        self._read_operations()
+        if self.status_gap:  # the log needs the same role, and the same route
+            self.log.discard(self.status_gap)
+            return
+        if self._is_busy or self.log.gap or self._polls % _LOG_EVERY == 0:
+            self._is_busy = False
+            self.log.refresh(self._read_log)
+        if self._polls % _ACCESS_CHECK_EVERY == 0:
+            with suppress(PyMongoError), pymongo.timeout(_REQUEST_SECONDS):
+                self.unprotected = (
+                    topology.has_unenforced_users(self.client)
+                    if (router := self._relay) is None
+                    else relaying.has_unenforced_users(router, self.address)
+                )
+        if self._polls == 0 and not self.is_in_reach:
+            self._try_direct_route()
+        self._polls += 1
+
+    def _try_direct_route(self) -> None:
+        """Learn whether a relayed member is in reach, to recognize its outage without a router."""
+        with suppress(KeyError, PyMongoError):
+            relayed, direct = self.hello, self._greeter.admin.command("hello")
+            # From here, the address may lead to another server.
+            if relayed["topologyVersion"]["processId"] == direct["topologyVersion"]["processId"]:
+                self.is_in_reach = True
+
+    def _read_operations(self) -> None:
+        """Read the shards first, so that no entry of theirs belongs to a later request."""
+        admin = self.client.admin
+        if self.lists_shards:
+            command = {"currentOp": 1, "shard": {"$exists": True}, "maxTimeMS": _SHARDS_MS}
+            self.shard_operations.refresh(lambda: admin.command(command)["inprog"])
+        else:
+            self.shard_operations.discard()
+        if not self.lists_operations:
+            self.operations.discard()
+        elif topology.is_router(self.hello):
+            self.operations.refresh(partial(_own_operations, self.client))
+        else:
+            self.operations.refresh(lambda: admin.command("currentOp")["inprog"])
+
+    def _read_log(self) -> None:
+        try:
+            lines = self._command({"getLog": self._log_name})["log"]
+        except OperationFailure as error:
+            if is_refusal(error) or error.timeout or self._log_name == "global":
+                raise
+            lines = self._command({"getLog": "global"})["log"]
+            self._log_name = "global"  # MongoDB has no log of slow queries
         new_lines = takewhile(lambda line: line != self._last_line, reversed(lines))
         slow_lines = [line for line in new_lines if _SLOW_QUERY_ID in line]
         if lines:
@@ -270,8 +330,19 @@ class ServerMonitor:
         )
 
 
-_NOT_ALLOWED: Final = (Code.UNAUTHORIZED, Code.AUTHENTICATION_FAILED)
-_LATENCIES: Final = ("readMicros", "writeMicros")
+def _serves_the_user(router: MongoClient[Document]) -> bool:
+    """Return whether a failed relay can be blamed on the member.
+
+    The router gives the same errors if it is shutting down, or cannot look up the user because the
+    config servers are down.
+    """
+    with suppress(PyMongoError), pymongo.timeout(_REQUEST_SECONDS):
+        return bool(router.admin.command("connectionStatus"))
+    return False
+
+
+def _own_operations(router: MongoClient[Document]) -> list[Document]:
+    return list(router.admin.aggregate([_OWN_OPERATIONS], batchSize=_OPERATIONS_BATCH))
 
 
 def _connect(address: str, login: Document) -> MongoClient[Document]:
@@ -282,8 +353,8 @@ def _connect(address: str, login: Document) -> MongoClient[Document]:
         appname=APP_NAME,
         serverSelectionTimeoutMS=_CONNECT_MS,
         connectTimeoutMS=_CONNECT_MS,
-        socketTimeoutMS=_STATUS_MS,
-        heartbeatFrequencyMS=_STATUS_MS,
+        socketTimeoutMS=STATUS_MS,
+        heartbeatFrequencyMS=STATUS_MS,
         datetime_conversion="DATETIME_AUTO",  # a running command may contain any date
         serverMonitoringMode="poll",
         **login,

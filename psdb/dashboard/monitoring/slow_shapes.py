@@ -62,7 +62,9 @@ class Entry:
 
     def includes(self, part: Entry) -> bool:
         """Return whether a shard's entry can be a part of this entry of a router."""
-        if not -_CLOCK_SKEW_MS <= self.end - part.end <= self.row["ms"]:
+        # The parts of a request that was interrupted or has failed can end after it.
+        moment = part.end - part.row["ms"] if part.end > self.end else part.end
+        if not -_CLOCK_SKEW_MS <= self.end - moment <= self.row["ms"] + _CLOCK_SKEW_MS:
             return False
         database = self.row["ns"].partition(".")[0]
         for name, pattern, _ in self.joins:

@@ -4,35 +4,61 @@ const TOKEN_KEY = "psdb-edit-token";
 
 export const UPLOAD_BYTES_MAX = 256 * 2 ** 20;
 
+/** `reason` says why a session has ended, if there was one. */
 export class LoginRequired extends Error {}
 export class TokenRequired extends Error {}
+class Unreachable extends Error {}
+
+const UNREACHABLE = "The dashboard's server does not answer. Check that it is running.";
 
 /** The current user, and whether they may edit data. */
-export const session = {mayEdit: false, user: undefined};
+export const session = {mayEdit: false, user: undefined, source: ""};
 
 // Unlike a cookie, local storage is not shared with other ports of the same host.
 export const storeEditToken = (token) => localStorage.setItem(TOKEN_KEY, token);
 
-async function post(path, body, contentType, signal) {
+/** Returns the response as `read` decodes it. An error response is thrown, with its fields. */
+async function post(path, body, contentType, signal, read = (response) => response.json()) {
   const headers = {"Content-Type": contentType, "X-Edit-Token": localStorage.getItem(TOKEN_KEY) || ""};
-  const response = await fetch(`/api/${path}`, {method: "POST", headers, body, signal});
-  if (response.ok) return response;
-  const {error, needsToken} = await response.json().catch(() => ({error: `HTTP ${response.status} ${response.statusText}`}));
+  let response;
+  let failure;
+  try {
+    response = await fetch(`/api/${path}`, {method: "POST", headers, body, signal});
+    if (response.ok) return await read(response);
+    failure = await response.json(); // the error page of a proxy is not JSON
+  } catch (error) {
+    if (error.name === "AbortError") throw error;
+    throw new Unreachable(response && !response.ok ? `${UNREACHABLE} (HTTP ${response.status})` : UNREACHABLE);
+  }
+  const {error, needsToken, ...fields} = failure;
   if (needsToken) throw new TokenRequired(error);
-  throw response.status === 401 ? new LoginRequired(error) : new Error(error);
+  throw Object.assign(response.status === 401 ? new LoginRequired(error) : new Error(error), fields);
 }
 
-/** Calls the JSON API. An error response is thrown with its message. */
-export async function callApi(call, body = {}, signal = undefined) {
-  return (await post(call, JSON.stringify(body), "application/json", signal)).json();
+/** Calls the JSON API to read. */
+export const callApi = (call, body = {}, signal = undefined) => post(call, JSON.stringify(body), "application/json", signal);
+
+/**
+ * Awaits a call that changes something. Its error has `isOfChange`, and also `mayHaveChanged` unless
+ * nothing was changed. With `reload`, the window then gets the event `stale`, and the page reloads its data.
+ */
+export async function changing(request, {reload = true} = {}) {
+  try {
+    return await request;
+  } catch (error) {
+    if (error instanceof Unreachable) Object.assign(error, {mayHaveChanged: true, message: `${error.message} It is unknown whether the change was made.`});
+    else if (error.mayHaveChanged && reload) window.dispatchEvent(new Event("stale"));
+    throw Object.assign(error, {isOfChange: true});
+  }
 }
+
+/** Calls the JSON API to change something. */
+export const applyChange = (call, body) => changing(callApi(call, body));
 
 /** Calls the API for a file, which is returned as a Blob. */
-export async function fetchFile(call, body) {
-  return (await post(call, JSON.stringify(body), "application/json")).blob();
-}
+export const fetchFile = (call, body) => post(call, JSON.stringify(body), "application/json", undefined, (response) => response.blob());
 
-export async function uploadFile(call, file, parameters, signal = undefined) {
+export function uploadFile(call, file, parameters, signal = undefined) {
   const query = new URLSearchParams({...parameters, name: file.name});
-  return (await post(`${call}?${query}`, file, "application/octet-stream", signal)).json();
+  return post(`${call}?${query}`, file, "application/octet-stream", signal);
 }

@@ -9,14 +9,14 @@ const MEASURES = {sum: "Sum", avg: "Mean", min: "Minimum", max: "Maximum"};
 
 export async function chartTab(view, signal) {
   const query = view.query();
-  const {fields} = await callApi("fields", query, signal);
+  const {fields, grouped} = await callApi("fields", query, signal);
   if (!fields.length) return empty("No matching documents have fields that can be charted.");
   const measures = [{id: "count", title: "Number of documents"}, ...fields
     .filter((item) => item.kind === "number" && item.name !== "_id" && !item.list)
     .flatMap((item) => Object.entries(MEASURES).map(([measure, word]) => (
       {id: `${measure} ${item.name}`, title: `${word} of ${item.name}`, measure, ofPath: item.path})))];
-  const field = fields.find((item) => item.name === view.parameters.by) || best(fields);
-  const {id, title, measure, ofPath} = measures.find((item) => item.id === view.parameters.measure) || measures[0];
+  const field = fields.find((item) => item.name === view.parameters.by) || (grouped ? groupKey(fields) : best(fields));
+  const {id, title, measure, ofPath} = measures.find((item) => item.id === view.parameters.measure) || usualMeasure(measures, field, grouped);
   const chart = await callApi("chart", {...query, path: field.path, kind: field.kind, measure, ofPath}, signal);
   const choice = (name, label, options, selected) => select(options, selected,
     {name, "aria-label": label, onchange: (event) => view.change({[name]: event.target.value})});
@@ -27,17 +27,30 @@ export async function chartTab(view, signal) {
   const rows = chart.bars.map((bar) => h("tr", {}, h("td", {}, bar.label), h("td", {class: "n"}, String(bar.value ?? "–"))));
   return [
     picker, barChart(chart, field.name, title),
-    chart.more && empty(`Showing the ${chart.scale === "category" ? "top" : "first"} ${full(chart.bars.length)}.`),
+    chart.more && empty(`Showing the ${chart.order === "height" ? "top" : "first"} ${full(chart.bars.length)}.`),
     chart.skipped > 0 && empty(`Not shown: ${plural(chart.skipped, "document")} in which ${field.name} is missing or has another type.`),
     h("details", {class: "chart-values"}, h("summary", {}, "Values"), h("div", {class: "card"}, table([field.name, title], rows))),
   ];
+}
+
+/** Picks the field by which a pipeline has grouped: `_id` or a part of it, unless that was renamed. */
+function groupKey(fields) {
+  const parts = fields.filter((item) => item.path[0] === "_id").sort((a, b) => b.distinct - a.distinct);
+  return parts[0] || fields.find((item) => item.kind !== "number") || fields[0];
+}
+
+/** Picks a sum if each value of the field has one document, because every count would be 1. */
+function usualMeasure(measures, field, grouped) {
+  const isKey = grouped || (field.distinct === field.seen && field.kind !== "number");
+  const sum = measures.find(({measure, ofPath}) => measure === "sum" && ofPath[0] !== "_id" && ofPath !== field.path);
+  return (isKey && sum) || measures[0];
 }
 
 /** Picks the most informative field: a few repeated values, otherwise dates, then numbers. */
 function best(fields) {
   const score = (item) => {
     if (item.distinct < 2) return 0;
-    if (item.name === "_id") return 0.5;
+    if (item.name === "_id" && item.kind !== "period") return 0.5;
     if (item.kind === "text") return item.distinct <= 24 && item.distinct < item.seen ? 4 : 1;
     return item.kind === "number" ? 2 : 3;
   };

@@ -1,18 +1,19 @@
 // The cluster view: load, members, chunks, balancing, events, and running and slow operations.
 
 import {callApi} from "./api.js";
-import {empty, h, loading, replace} from "./dom.js";
+import {empty, gapNotices, h, loading, PENDING, replace, whenComplete} from "./dom.js";
 import {bytes, duration} from "./format.js";
-import {runningOperations, slowOperations} from "./operations.js";
+import {conditionOf} from "./health.js";
+import {RunningOperations, slowOperations} from "./operations.js";
 import {TimeChart} from "./time_chart.js";
 import {timeline} from "./timeline.js";
 
 const KEPT = 300;
-const GOOD = new Set(["PRIMARY", "SECONDARY", "ARBITER", "ROUTER", "STANDALONE"]);
 const SEGMENTS_MAX = 400;
 const SLOW_REFRESH_MS = {changed: 2000, unchanged: 15000};
 
-const sum = (...names) => (point) => names.reduce((total, name) => total + point[name], 0);
+const sum = (...names) => (point) => (point[names[0]] === null ? null : names.reduce((total, name) => total + point[name], 0));
+const UNKNOWN_POINT = {query: null, insert: null, command: null, readMs: null, writeMs: null};
 
 export class ClusterView {
   constructor() {
@@ -30,46 +31,72 @@ export class ClusterView {
     this.findings = h("section", {class: "card", "aria-label": "Problems"});
     this.chunks = h("section", {class: "card", "aria-label": "Chunks"});
     this.balancer = h("section", {class: "card", "aria-label": "Balancer"});
-    this.operations = h("section", {class: "card", "aria-label": "Running operations"});
+    this.operations = new RunningOperations();
     this.slow = h("section", {class: "card", "aria-label": "Slow operations"});
     this.events = h("section", {class: "card", "aria-label": "Events"});
     this.drawn = new Map();
+    this.shapes = [];
+    this.shapesGap = PENDING;
     this.slowRead = {at: 0, entries: ""};
     this.node = h("div", {class: "cluster"}, loading("Connecting to the servers…"));
   }
 
   update(state) {
     this.points = [...this.points, ...state.points].slice(-KEPT);
+    if (!state.sets || state.loading) return;
     this.state = state;
-    if (!this.node.isConnected || !state.sets || state.loading) return;
+    if (!this.node.isConnected) return;
     if (!this.sets.isConnected) {
       replace(this.node, this.findings, h("div", {class: "pair"}, this.load.node, this.latency.node),
-        this.sets, this.chunks, this.balancer, this.events, this.operations, this.slow);
+        this.sets, this.chunks, this.balancer, this.events, this.operations.node, this.slow);
     }
-    this.load.draw(this.points);
-    this.latency.draw(this.points);
-    this.findings.hidden = !state.findings?.length;
-    this.drawIfChanged(this.findings, findings, state.findings || []);
+    const {gaps} = state;
+    this.load.draw(this.points, gaps.load);
+    this.latency.draw(this.points, gaps.load);
+    this.findings.hidden = !state.findings.length && gaps.findings.every((gap) => gap === PENDING);
+    this.drawIfChanged(this.findings, findings, state.findings, gaps.findings);
     this.drawSets(state);
     this.drawChunks(state);
-    const {enabled, pending = [], problems = []} = state.balance || {};
-    this.balancer.hidden = !state.balance || (state.shards.length < 2 && !pending.length && !problems.length);
-    this.drawIfChanged(this.balancer, balancer, enabled, pending, problems);
-    this.drawIfChanged(this.events, timeline, state.events);
-    this.drawIfChanged(this.operations, runningOperations, state.operations, state.mayWrite);
-    this.drawSlow(JSON.stringify(state.slow));
+    const {enabled = null, pending = [], problems = []} = state.balance || {};
+    this.balancer.hidden = state.shards.length < 2 && !pending.length && !problems.length && gaps.balancer.every((gap) => gap === PENDING);
+    this.drawIfChanged(this.balancer, balancer, enabled, pending, problems, gaps.balancer);
+    this.drawIfChanged(this.events, timeline, state.events, gaps.events);
+    this.operations.update(state.operations, gaps.operations, state.writeRefusal);
+    this.drawSlow();
+    this.readShapes(JSON.stringify(state.slow));
+  }
+
+  /** Replaces everything that may have changed since the last state, which cannot be renewed. */
+  lose(reason) {
+    const {state} = this;
+    if (!state) {
+      replace(this.node, gapNotices([reason]));
+      return;
+    }
+    const unaffected = ["servers", ...(state.routers.length ? [] : ["balancer", "chunks"])];
+    const unknown = ({address}) => ({address, role: "UNKNOWN"});
+    this.update({
+      ...state, points: [UNKNOWN_POINT], findings: [], operations: [], balance: null, routers: state.routers.map(unknown),
+      sets: state.sets.map((set) => ({...set, members: set.members.map(unknown)})),
+      gaps: Object.fromEntries(Object.keys(state.gaps).map((panel) => [panel, unaffected.includes(panel) ? [] : [reason]])),
+    });
+  }
+
+  drawSlow() {
+    this.drawIfChanged(this.slow, slowOperations, this.shapes, [...new Set([...this.state.gaps.slow, this.shapesGap])]);
   }
 
   /** Reads the query shapes. Their advice also changes without new entries, when an index is built. */
-  async drawSlow(entries) {
+  async readShapes(entries) {
     if (Date.now() - this.slowRead.at < SLOW_REFRESH_MS[entries === this.slowRead.entries ? "unchanged" : "changed"]) return;
     this.slowRead.at = Infinity; // one call at a time
     try {
-      this.drawIfChanged(this.slow, slowOperations, (await callApi("slowShapes", {})).shapes);
+      Object.assign(this, {shapes: (await callApi("slowShapes", {})).shapes, shapesGap: ""});
     } catch (error) {
-      this.drawIfChanged(this.slow, (text) => h("p", {class: "notice"}, `Slow operations: ${text}`), error.message);
+      this.shapesGap = error.message;
     }
-    this.slowRead = {at: Date.now(), entries};
+    this.slowRead = {at: Date.now(), entries: this.shapesGap ? null : entries};
+    this.drawSlow();
   }
 
   /** Redraws a section only if its data has changed, and keeps its scroll position. */
@@ -85,11 +112,12 @@ export class ClusterView {
   drawSets(state) {
     const cards = state.sets.map((set) => card(set, set.role === "shard" ? state.balance?.sizes[set.name] : undefined));
     if (state.routers.length) cards.unshift(card({name: "routers", role: "", members: state.routers}));
-    this.sets.replaceChildren(...cards);
+    replace(this.sets, cards, state.gaps.servers.length > 0
+      && h("section", {class: "card", "aria-label": "Other servers"}, h("h2", {}, "Other servers"), gapNotices(state.gaps.servers)));
   }
 
   drawChunks(state) {
-    this.chunks.hidden = !state.chunks.length && !state.catalogError;
+    this.chunks.hidden = !state.chunks.length && !state.gaps.chunks.length;
     const color = (shard) => `shard c${state.shards.indexOf(shard) % 8}`;
     const pictures = state.chunks.map((item) => {
       const counts = new Map(state.shards.map((shard) => [shard, 0]));
@@ -120,8 +148,8 @@ export class ClusterView {
           h("i", {class: color(shard)}), shard, h("b", {}, String(count)), size(shard)))),
         zones.length > 0 && h("ul", {class: "zones", "aria-label": "Zones"}, zones));
     });
-    this.chunks.replaceChildren(h("h2", {}, "Chunks", h("small", {}, "in shard key order, each shard as wide as its data")),
-      state.catalogError ? h("p", {class: "error"}, state.catalogError) : "", ...pictures);
+    replace(this.chunks, h("h2", {}, "Chunks", h("small", {}, "in shard key order, each shard as wide as its data")),
+      gapNotices(state.gaps.chunks), pictures);
   }
 }
 
@@ -133,17 +161,18 @@ function chunkWidths(chunks, owned) {
   return new Map(Array.from(counts, ([shard, count]) => [shard, hasData ? (owned[shard] || 0) / count : 1]));
 }
 
-function findings(items) {
-  return [h("h2", {}, "Problems"), items.map(({severity, member, cause, remedy, command, runOn, loses}) =>
+function findings(items, gaps) {
+  return [h("h2", {}, "Problems"), gapNotices(gaps), items.map(({severity, member, cause, remedy, command, runOn, loses}) =>
     h("p", {class: severity === "error" ? "error" : "notice"}, h("b", {}, member), `: ${cause}. ${remedy}.`,
       loses ? ` This command loses ${loses}.` : "",
       command !== "" && ` On ${runOn}: `, command !== "" && h("code", {}, command)))];
 }
 
-function balancer(enabled, pending, problems) {
+function balancer(enabled, pending, problems, gaps) {
   return [
     h("h2", {}, "Balancer", h("small", {}, enabled === null ? "" : enabled ? "on" : "off")),
-    pending.length + problems.length === 0 && empty("Nothing to do."),
+    gapNotices(gaps),
+    pending.length + problems.length === 0 && whenComplete(gaps, empty("Nothing to do.")),
     pending.map((text) => h("p", {class: "pending"}, text)),
     problems.map((text) => h("p", {class: "notice"}, text)),
   ];
@@ -154,7 +183,7 @@ function card({name, role, members, draining, zones = []}, size) {
     h("h2", {}, name, h("small", {}, draining ? `${role}, draining` : role === name ? "" : role)),
     (size !== undefined || zones.length > 0) && h("p", {class: "facts"}, size !== undefined && `${bytes(size)} of data`,
       zones.map((zone) => h("span", {class: "badge", title: "Zone"}, zone))),
-    h("ul", {}, members.map((item) => h("li", {class: GOOD.has(item.role) || item.role === "UNKNOWN" ? item.role.toLowerCase() : "bad"},
+    h("ul", {}, members.map((item) => h("li", {class: conditionOf(item) === "good" ? `good ${item.role.toLowerCase()}` : conditionOf(item)},
       h("i", {class: "dot"}), h("span", {class: "address"}, item.address), h("b", {}, item.role.toLowerCase()),
       h("small", {title: item.reason}, details(item)),
       item.failedTasks?.map((text) => h("small", {class: "error", title: text}, text))))));

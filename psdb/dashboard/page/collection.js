@@ -7,7 +7,7 @@ import {callApi} from "./api.js";
 import {chartTab} from "./chart.js";
 import {codeField, queryKinds, setText, vocabulary} from "./code_input.js";
 import {documentsTab} from "./documents.js";
-import {errorText, h, loading, replace} from "./dom.js";
+import {errorText, gapNotices, h, loading, replace} from "./dom.js";
 import {bytes, plural} from "./format.js";
 import {indexesTab} from "./indexes.js";
 import {planTab} from "./plans.js";
@@ -19,13 +19,14 @@ import {stagesTab} from "./stages.js";
 const SOURCE_INPUTS = ["query", "collation"];
 const FIND_INPUTS = ["sort", "projection", "querySkip", "queryLimit"];
 const INPUTS = [...SOURCE_INPUTS, ...FIND_INPUTS];
+const SELECTION_INPUTS = INPUTS.filter((name) => name !== "projection");
 // `inputs` are the parts of the query form that a tab uses.
 const TABS = {
   files: {title: "Files", render: filesTab, inputs: []},
   documents: {title: "Documents", render: documentsTab, inputs: INPUTS},
   stages: {title: "Stages", render: stagesTab, inputs: SOURCE_INPUTS},
-  schema: {title: "Schema", render: schemaTab, inputs: SOURCE_INPUTS},
-  chart: {title: "Chart", render: chartTab, inputs: SOURCE_INPUTS},
+  schema: {title: "Schema", render: schemaTab, inputs: SELECTION_INPUTS},
+  chart: {title: "Chart", render: chartTab, inputs: SELECTION_INPUTS},
   plan: {title: "Plan", render: planTab, inputs: INPUTS},
   indexes: {title: "Indexes", render: indexesTab, inputs: []},
   definition: {title: "Validation", render: definitionTab, inputs: []},
@@ -41,9 +42,10 @@ export class CollectionView {
     this.summary = h("div", {class: "summary"});
     this.tabs = h("nav", {class: "tabs", "aria-label": "Views of the collection"});
     this.form = this.queryForm();
+    this.draftNotice = h("p", {class: "notice draft", hidden: true}, "The results are those of the previous query. Press Run to apply your changes.");
     this.result = h("div", {class: "result", "aria-live": "polite"}, loading());
     const title = h("h1", {}, h("a", {href: link({db: target.db})}, `${target.db}.`), h("wbr"), target.collection);
-    this.node = h("div", {}, h("div", {class: "heading"}, title, this.actions), this.summary, this.tabs, this.form, this.result);
+    this.node = h("div", {}, h("div", {class: "heading"}, title, this.actions), this.summary, this.tabs, this.form, this.draftNotice, this.result);
   }
 
   get isBucket() {
@@ -66,7 +68,7 @@ export class CollectionView {
         if (event.key === "Enter" && !event.shiftKey && !event.isComposing) submit(event);
       },
     });
-    return h("form", {class: "query-form", onsubmit: submit},
+    return h("form", {class: "query-form", onsubmit: submit, oninput: () => this.showDraft()},
       field("Filter or pipeline", "query", {kinds: queryKinds, placeholder: "{ price: 10 }  or  [ … ]", oninput: () => this.showInputs()}),
       field("Sort", "sort", {placeholder: "{ price: -1 }"}), field("Fields", "projection", {placeholder: "{ name: 1 }"}),
       h("div", {class: "buttons"}, h("button", {class: "main"}, "Run"), h("button", {type: "button", onclick: () => showQueries(this)}, "Queries")),
@@ -81,6 +83,23 @@ export class CollectionView {
     const isPipeline = this.form.elements.query.value.trim().startsWith("[");
     this.form.hidden = !inputs.length;
     for (const name of FIND_INPUTS) this.form.elements[name].closest("label").hidden = isPipeline || !inputs.includes(name);
+  }
+
+  /** Returns the parameters with the text of the form, which may not have been run. */
+  withDraft() {
+    return {...this.parameters, ...Object.fromEntries(new FormData(this.form)), ...(this.hasDraft && {skip: 0})};
+  }
+
+  get hasDraft() {
+    const normal = (text = "") => text.replaceAll("\r", "").trim();
+    return INPUTS.some((name) => normal(this.form.elements[name].value) !== normal(this.parameters[name]));
+  }
+
+  /** While the results are not those of the query in the form, nothing may act on all of them. */
+  showDraft() {
+    this.draftNotice.hidden = !this.hasDraft || this.form.hidden;
+    for (const group of this.result.querySelectorAll(".of-query")) group.disabled = this.hasDraft || this.result.hasAttribute("aria-busy");
+    for (const tab of this.tabs.children) tab.href = link(this.target, tab.dataset.tab, {...this.withDraft(), create: ""});
   }
 
   /** Returns the current query as the API takes it. */
@@ -101,15 +120,21 @@ export class CollectionView {
     this.load(trigger);
   }
 
+  /** The links are created once, because replacing one would lose a click that has begun. */
   drawTabs() {
-    replace(this.tabs, Object.entries(TABS).map(([name, {title}]) => (name !== "files" || this.isBucket) && h("a",
-      {href: link(this.target, name, {...this.parameters, create: ""}), "aria-current": name === this.tab && "page"},
-      name === "definition" && this.isView ? "Definition" : title)));
+    const names = Object.keys(TABS).filter((name) => name !== "files" || this.isBucket);
+    if (!this.tabs.children.length) replace(this.tabs, names.map((name) => h("a", {"data-tab": name}, TABS[name].title)));
+    for (const tab of this.tabs.children) {
+      if (tab.dataset.tab === "definition") tab.firstChild.data = this.isView ? "Definition" : TABS.definition.title;
+      if (tab.dataset.tab === this.tab) tab.setAttribute("aria-current", "page");
+      else tab.removeAttribute("aria-current");
+    }
+    this.showDraft();
   }
 
   /** Applies the form and further parameters, as a new entry in the browser's history. */
   change(changes, trigger = {}) {
-    const parameters = {...this.parameters, ...Object.fromEntries(new FormData(this.form)), ...changes};
+    const parameters = {...this.withDraft(), ...changes, ...(this.hasDraft && {skip: 0})};
     const url = link(this.target, this.tab, parameters);
     if (url !== location.hash) history.pushState(null, "", url);
     this.show(this.tab, parameters, trigger);
@@ -132,6 +157,7 @@ export class CollectionView {
     const request = new AbortController();
     this.loading = request;
     this.result.setAttribute("aria-busy", "true");
+    this.showDraft();
     let content;
     try {
       this.info = await callApi("collection", this.target, request.signal);
@@ -148,11 +174,13 @@ export class CollectionView {
     const scrollLeft = this.result.querySelector(".scroll")?.scrollLeft || 0;
     this.result.removeAttribute("aria-busy");
     replace(this.result, content);
+    this.showDraft();
     this.result.querySelector(".scroll")?.scrollTo(scrollLeft, 0);
   }
 }
 
 function summary(info, target) {
+  if (!info.kind && info.gap) return gapNotices([`Whether the collection exists: ${info.gap}`]);
   if (!info.kind) return h("p", {}, h("span", {class: "badge kind"}, "does not exist"));
   const facts = [
     info.count !== undefined && plural(info.count, "document"),
@@ -165,7 +193,8 @@ function summary(info, target) {
   const option = (name, text) => (["pipeline", "validator"].includes(name) && text.length > OPTION_CHARACTERS
     ? h("a", {class: "link", href: link(target, "definition")}, "show") : h("code", {}, text));
   return [
-    h("p", {}, h("span", {class: "badge kind"}, `${info.shardKey ? "sharded " : ""}${KINDS[info.kind] || info.kind}`), facts.filter(Boolean).map((text) => h("span", {}, text))),
+    h("p", {}, h("span", {class: "badge kind"}, `${info.shardKey || info.sharded ? "sharded " : ""}${KINDS[info.kind] || info.kind}`), facts.filter(Boolean).map((text) => h("span", {}, text))),
+    info.gap && gapNotices([`The size of the collection: ${info.gap}`]),
     options.length > 0 && h("dl", {}, options.map(([name, text]) => h("div", {}, h("dt", {}, name), h("dd", {}, option(name, text))))),
   ];
 }

@@ -1,7 +1,7 @@
 // Shared controls: buttons that need edit access, modal dialogs and status messages.
 
-import {session} from "./api.js";
-import {empty, errorText, h, input, replace, svg} from "./dom.js";
+import {callApi, session} from "./api.js";
+import {empty, errorText, h, input, notice, replace, svg} from "./dom.js";
 
 export const READ_ONLY = "This dashboard is read-only. To edit data, open the editing URL that PSDB printed at startup.";
 const TOAST_MS = 5000;
@@ -18,6 +18,9 @@ export function editButton(text, onclick, attributes = {}) {
   return h("button", {type: "button", onclick, disabled: !session.mayEdit, title: !session.mayEdit && READ_ONLY, ...attributes}, text);
 }
 
+/** Groups the buttons that act on the query's results. They are disabled while the form shows another query. */
+export const ofQuery = (...buttons) => h("fieldset", {class: "of-query"}, buttons);
+
 export function iconButton(name, onclick) {
   return h("button", {type: "button", class: "icon", title: name, "aria-label": name, onclick},
     svg("svg", {viewBox: "0 0 16 16", "aria-hidden": true}, svg("path", {d: ICONS[name]})));
@@ -27,28 +30,82 @@ export function iconButton(name, onclick) {
  * Opens a modal dialog and returns its form. With `action`, it has a button that calls
  * `submit(values)`; the dialog closes on success, and otherwise shows the error and keeps its input.
  * It also stays open if `submit` returns false. Escape asks before it discards changed input.
+ *
+ * `preview(values)` returns `{content, action}`, which the user must see before `submit` is called, or
+ * nothing if there is nothing to confirm. A dialog with `previewsAtOnce` calls it when it opens, and
+ * any other again after each edit of its input.
+ *
+ * A change that has failed is never repeated by one more click. It needs a new preview or, in a
+ * dialog without one, the user's statement that they have checked its outcome.
  */
-export function openDialog({title, content, action, danger = false, submit}) {
+export function openDialog({title, content, action, danger = false, submit, preview, previewsAtOnce = false}) {
   const message = errorText("");
+  const previewed = h("div", {class: "consequences"});
+  const retry = h("label", {class: "check retry"}, h("input", {type: "checkbox", required: true}), "I have checked the outcome, and want to try again");
   const button = action && h("button", {class: danger ? "main danger" : "main", name: "confirm"}, action);
+  let isArmed = !preview;
+  let edits = 0;
+
+  function disarm(label) {
+    isArmed = false;
+    button.textContent = label;
+    replace(previewed);
+  }
+
+  /** Returns whether the user has something to confirm, or has edited the input meanwhile. */
+  async function showPreview(values) {
+    const before = edits;
+    const shown = await preview(values);
+    if (edits !== before) return true;
+    isArmed = true;
+    button.textContent = shown?.action || action;
+    replace(previewed, shown?.content);
+    return Boolean(shown);
+  }
+
+  async function attempt(work) {
+    message.textContent = "";
+    retry.remove();
+    button.disabled = true;
+    try {
+      await work(Object.fromEntries(new FormData(form)));
+    } catch (error) {
+      if (dialog.isConnected) message.textContent = error.message;
+      else toast(error.message, true);
+      if (preview && (error.isOfChange || !isArmed)) disarm(previewed.hasChildNodes() ? "Preview" : button.textContent);
+      if (error.mayHaveChanged && button.textContent !== "Preview") {
+        retry.firstChild.checked = false;
+        message.after(retry);
+      }
+    }
+    button.disabled = false;
+  }
+
   const form = h("form", {
     onkeydown: (event) => {
-      if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && button) button.click();
+      if (event.key === "Enter" && event.repeat && event.target.tagName !== "TEXTAREA") event.preventDefault();
+      else if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && !event.repeat && button) button.click();
     },
-    onsubmit: async (event) => {
+    oninput: (event) => {
+      if (!preview || previewsAtOnce || retry.contains(event.target)) return;
+      edits += 1;
+      disarm(action);
+    },
+    onsubmit: (event) => {
       event.preventDefault();
-      message.textContent = "";
-      button.disabled = true;
-      try {
-        if (await submit(Object.fromEntries(new FormData(form))) !== false) dialog.close();
-      } catch (error) {
-        if (dialog.open) message.textContent = error.message;
-        else toast(error.message, true);
-      }
-      button.disabled = false;
+      attempt(async (values) => {
+        if (!isArmed && await showPreview(values)) return;
+        if (await submit(values) !== false) dialog.close();
+      });
     },
-  }, h("h2", {}, title), content, message,
-  h("div", {class: "buttons"}, h("button", {type: "button", autofocus: danger, onclick: () => dialog.close()}, action ? "Cancel" : "Close"), button));
+  }, h("h2", {}, title), previewsAtOnce ? [previewed, content] : [content, previewed], message,
+  h("div", {
+    class: "buttons",
+    // Leaving an input may start work that moves the buttons before the click is complete.
+    onmousedown: (event) => event.preventDefault(),
+    // The second click of a double click must not confirm the preview that the first has shown.
+    onclick: (event) => { if (event.detail > 1) event.preventDefault(); },
+  }, h("button", {type: "button", autofocus: danger, onclick: () => dialog.close()}, action ? "Cancel" : "Close"), button));
   const state = () => String(new URLSearchParams([...new FormData(form)].filter(([, value]) => value)));
   const initial = state();
   // A browser ignores a second `cancel` event that is prevented, so the key itself is intercepted.
@@ -58,33 +115,47 @@ export function openDialog({title, content, action, danger = false, submit}) {
     event.preventDefault();
     if (confirm("Discard your changes?")) dialog.close();
   };
-  const dialog = h("dialog", {"aria-label": title, onclose: () => dialog.remove(), onkeydown: guard, oncancel: guard}, form);
+  const dialog = h("dialog", {"aria-label": title, onclose: () => dialog.hidden || dialog.remove(), onkeydown: guard, oncancel: guard}, form);
   document.body.append(dialog);
   dialog.showModal();
+  if (previewsAtOnce) {
+    replace(previewed, empty("Checking…"));
+    attempt(showPreview);
+  }
   return form;
+}
+
+/** Hides the open dialogs, and returns a function that restores them or, given false, discards them. */
+export function suspendDialogs() {
+  const dialogs = [...document.querySelectorAll("dialog[open]")];
+  for (const dialog of dialogs) Object.assign(dialog, {hidden: true}).close();
+  return (restore) => dialogs.forEach((dialog) => (restore ? Object.assign(dialog, {hidden: false}).showModal() : dialog.remove()));
+}
+
+/** Returns a notice for everything else that an edit call would affect. */
+export async function consequences(change, request) {
+  return (await callApi("consequences", {...request, change})).consequences.map((text) => notice(text));
+}
+
+/** Returns the preview of a change that needs a confirmation only if it affects something else. */
+export async function ifConsequences(change, request, action) {
+  const content = await consequences(change, request);
+  return content.length > 0 && {content, action};
 }
 
 /**
  * Asks before an action that cannot be undone. Its button is enabled once `describe()` has returned
  * what would be lost. With `typed`, the user must also enter that text.
  */
-export async function confirmDestruction({title, action, describe, typed, submit}) {
-  const consequences = h("div", {class: "consequences"}, empty("Counting…"));
-  const form = openDialog({
-    title, action, danger: true,
-    content: [consequences, typed !== undefined && input(`Type ${typed} to confirm`, "typed", {required: true})],
+export function confirmDestruction({title, action, describe, typed, submit}) {
+  openDialog({
+    title, action, danger: true, previewsAtOnce: true, preview: async () => ({content: await describe()}),
+    content: typed !== undefined && input(`Type ${typed} to confirm`, "typed"),
     submit: (values) => {
       if (values.typed !== typed) throw new Error(`Type ${typed} to confirm.`);
       return submit();
     },
   });
-  form.elements.confirm.disabled = true;
-  try {
-    replace(consequences, await describe());
-    form.elements.confirm.disabled = false;
-  } catch (error) {
-    replace(consequences, errorText(error.message));
-  }
 }
 
 /** Saves a Blob. Its type is application/octet-stream, so the browser never renders it. */

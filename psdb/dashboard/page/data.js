@@ -5,7 +5,7 @@ import {databasePage, databasesPage, SYSTEM_DATABASES} from "./admin/namespaces.
 import {callApi} from "./api.js";
 import {CollectionView} from "./collection.js";
 import {editButton, toast} from "./controls.js";
-import {empty, errorText, h, loading, replace} from "./dom.js";
+import {empty, errorText, gapNotices, h, loading, replace} from "./dom.js";
 import {chooseFile, importFile} from "./importing.js";
 import {link} from "./routes.js";
 
@@ -14,6 +14,7 @@ export class DataView {
     this.onError = onError;
     this.target = {};
     this.databases = [];
+    this.gaps = [];
     this.expanded = new Map();
     this.search = h("input", {type: "search", placeholder: "Find a collection", "aria-label": "Find a collection", oninput: () => this.drawList()});
     this.list = h("div", {class: "collections"}, loading());
@@ -38,6 +39,11 @@ export class DataView {
     if (this.view) this.view.show(tab, parameters);
     else if (db) this.loadDatabase(db, this.overview);
     this.loadList();
+  }
+
+  refresh() {
+    if (this.view) this.view.refresh();
+    else this.open(this.target);
   }
 
   async loadDatabase(db, node) {
@@ -82,20 +88,21 @@ export class DataView {
 
   async loadList() {
     try {
-      const {databases} = await callApi("databases");
+      const {databases, gap} = await callApi("databases");
+      this.gaps = gap ? [`The full list of databases: ${gap}`] : [];
       this.databases = databases.sort((a, b) => SYSTEM_DATABASES.has(a.name) - SYSTEM_DATABASES.has(b.name));
       this.drawList();
-      if (!this.target.db) replace(this.overview, databasesPage(this.databases));
+      if (!this.target.db) replace(this.overview, databasesPage(this.databases, this.gaps));
     } catch (error) {
       this.onError(error);
       replace(this.list, errorText(error.message));
-      if (!this.target.db) replace(this.overview);
+      if (!this.target.db) replace(this.overview, gapNotices([`The databases: ${error.message}`]));
     }
   }
 
   drawList() {
     const wanted = this.search.value.trim().toLowerCase();
-    const sections = this.databases.map(({name: db, collections, kinds}) => {
+    const sections = this.databases.map(({name: db, collections, kinds, gap}) => {
       const links = collections.map((collection, at) => {
         const bucket = bucketOf(collection, collections);
         const isChunks = collection.endsWith(".chunks") && collections.includes(collection.replace(/chunks$/, "files"));
@@ -106,10 +113,10 @@ export class DataView {
       }).filter(Boolean);
       const open = Boolean(wanted) || (this.expanded.get(db) ?? (db === this.target.db || !SYSTEM_DATABASES.has(db)));
       return (links.length > 0 || !wanted) && h("details", {open},
-        h("summary", {onclick: (event) => this.clickedDatabase(event, db)}, db), links);
+        h("summary", {onclick: (event) => this.clickedDatabase(event, db)}, db), links, gap && gapNotices([`Its collections: ${gap}`]));
     });
-    const isEmpty = this.databases.every(({name}) => SYSTEM_DATABASES.has(name));
-    replace(this.list, isEmpty && empty("No data yet. Import a file here, or run ", h("code", {}, "psdb import FILE"), "."), sections);
+    const isEmpty = !this.gaps.length && this.databases.every(({name}) => SYSTEM_DATABASES.has(name));
+    replace(this.list, isEmpty && empty("No data yet. Import a file here, or run ", h("code", {}, "psdb import FILE"), "."), sections, Boolean(this.target.db) && gapNotices(this.gaps));
     const current = this.list.querySelector("[aria-current]");
     const hidden = current && Math.abs(current.offsetTop - this.list.scrollTop - this.list.clientHeight / 2) > this.list.clientHeight / 2 - current.offsetHeight;
     if (hidden) this.list.scrollTop = current.offsetTop - this.list.clientHeight / 2;

@@ -1,8 +1,8 @@
 // Documents as a table, with a column for each field and embedded field.
 
 import {h} from "./dom.js";
-import {REST_FIELD, Scalar, typeOf} from "./extended_json.js";
-import {editable, inline} from "./values.js";
+import {inline, REST_FIELD, Scalar, typeOf} from "./extended_json.js";
+import {editable} from "./values.js";
 
 const CELL_CHARACTERS = 500;
 const DEPTH_MAX = 3;

@@ -2,15 +2,15 @@
 
 import {deleteMany, updateMany} from "./admin/bulk.js";
 import {saveViewButton} from "./admin/definitions.js";
-import {callApi, fetchFile, session} from "./api.js";
-import {editButton, iconButton, openDialog, saveFile} from "./controls.js";
+import {callApi, changing, fetchFile, session} from "./api.js";
+import {editButton, iconButton, ofQuery, openDialog, saveFile} from "./controls.js";
 import {documentTable} from "./document_table.js";
 import {empty, h, select} from "./dom.js";
 import {cloneDocument, deleteDocument, editDocument, editValue, insertDocument} from "./editor.js";
-import {parseExtendedJson} from "./extended_json.js";
+import {fieldName, parseExtendedJson} from "./extended_json.js";
 import {full} from "./format.js";
 import {chooseFile} from "./importing.js";
-import {fieldName, isFlat, json, tree} from "./values.js";
+import {isFlat, json, tree} from "./values.js";
 
 const PAGE_SIZES = ["25", "50", "100"];
 const LAYOUTS = {table: "Table", list: "List", json: "JSON"};
@@ -21,7 +21,9 @@ const FORMATS = [
 
 export async function documentsTab(view, signal, {mayWrite}) {
   const {skip, limit} = view.parameters;
-  const page = await callApi("documents", {...view.query(), skip, limit, readOnly: !mayWrite}, signal);
+  const request = callApi("documents", {...view.query(), skip, limit, readOnly: !mayWrite}, signal);
+  const writes = mayWrite && /\$(out|merge)\b/.test(view.query().pipeline);
+  const page = await (writes ? changing(request, {reload: false}) : request);
   if (page.wrote) {
     view.onChange();
     return h("p", {class: "notice"}, "The pipeline has written its results.");
@@ -34,8 +36,8 @@ export async function documentsTab(view, signal, {mayWrite}) {
     h("div", {class: "buttons"},
       !view.isView && [editButton("Insert", () => insertDocument(view)), editButton("Import", () => chooseFile(view.target, () => view.refresh()))],
       view.query().pipeline ? saveViewButton(view) : session.mayEdit && !view.isView && documents.length > 0 && showsAllMatches(view)
-        && [editButton("Update all", () => updateMany(view)), editButton("Delete all", () => deleteMany(view))],
-      h("button", {disabled: !documents.length, onclick: () => download(view)}, "Download")));
+        && ofQuery(editButton("Update all", () => updateMany(view)), editButton("Delete all", () => deleteMany(view))),
+      ofQuery(h("button", {disabled: !documents.length, onclick: () => download(view)}, "Download"))));
   if (!documents.length) return [toolbar, empty(emptyReason(view, page))];
   const actions = (at) => documentActions(view, page.keys[at], documents[at], layout);
   // A projection may rename fields or move array elements, so its paths are not those of the stored document.

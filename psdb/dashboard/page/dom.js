@@ -49,7 +49,7 @@ export const choice = (label, name, options, selected) => h("label", {}, h("span
 
 /** Creates a scrollable table. Each heading takes the class of the first cell below it. */
 export function table(headings, rows, emptyText) {
-  if (!rows.length) return empty(emptyText);
+  if (!rows.length) return emptyText && empty(emptyText);
   const head = headings.map((name, at) => h("th", {scope: "col", class: rows[0].children[at].className}, name));
   return h("div", {class: "scroll"}, h("table", {}, h("thead", {}, h("tr", {}, head)), h("tbody", {}, rows)));
 }
@@ -57,3 +57,19 @@ export function table(headings, rows, emptyText) {
 export const empty = (...text) => h("p", {class: "empty"}, text);
 export const loading = (text = "Loading…") => h("p", {class: "loading", role: "status"}, text);
 export const errorText = (text) => h("p", {class: "error", role: "alert"}, text);
+export const notice = (...text) => h("p", {class: "notice"}, text);
+
+/** The gap of a source that has not been asked yet. */
+export const PENDING = "pending";
+
+/**
+ * Renders the reasons why a panel is incomplete. A panel that has any must not also claim that it is
+ * empty, so it passes `whenComplete(gaps, text)` as its empty text.
+ */
+export function gapNotices(gaps) {
+  const reasons = gaps.filter((gap) => gap && gap !== PENDING);
+  if (!reasons.length) return gaps.includes(PENDING) && empty("Loading…");
+  return reasons.map((reason) => h("p", {class: "notice gap"}, h("b", {}, "Unknown. "), `${reason.replace(/\.$/, "")}.`));
+}
+
+export const whenComplete = (gaps, text) => !gaps.some(Boolean) && text;

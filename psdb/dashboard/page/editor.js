@@ -1,7 +1,7 @@
 // Dialogs that insert, edit, clone and delete documents, and the editor of one value.
 
-import {callApi} from "./api.js";
-import {codeInput} from "./code_input.js";
+import {applyChange, callApi} from "./api.js";
+import {codeInput, setText} from "./code_input.js";
 import {openDialog, toast} from "./controls.js";
 import {checkbox, errorText, h} from "./dom.js";
 import {plural} from "./format.js";
@@ -18,10 +18,15 @@ export function insertDocument(view, text = "{\n  \n}") {
     title: `Insert into ${view.namespace}`, content: editor(view, text), action: "Insert",
     submit: async (values) => {
       try {
-        const {inserted} = await callApi("insert", {...view.target, text: values.text});
+        const {inserted} = await applyChange("insert", {...view.target, text: values.text});
         toast(`Inserted ${plural(inserted, "document")}.`);
-      } finally {
-        view.refresh(); // a failed array may be partly inserted
+        view.refresh();
+      } catch (error) {
+        if (error.remainingText) {
+          setText(form.elements.text, error.remainingText);
+          error.mayHaveChanged = false; // another attempt now repeats nothing
+        }
+        throw error;
       }
     },
   });
@@ -44,7 +49,7 @@ export async function editDocument(view, key) {
   openDialog({
     title: "Edit document", content: editor(view, stored.text), action: "Save",
     submit: async ({text}) => {
-      await callApi("replace", {...view.target, key, version: stored.version, text});
+      await applyChange("replace", {...view.target, key, version: stored.version, text});
       toast("Saved the document.");
       view.refresh();
     },
@@ -72,10 +77,11 @@ export async function editValue(view, key, path, node) {
       event.preventDefault();
       try {
         const {value, changeType} = form.elements;
-        await callApi("setValue", {...view.target, key, path, version: stored.version, text: value.value, changeType: changeType.checked});
+        await applyChange("setValue", {...view.target, key, path, version: stored.version, text: value.value, changeType: changeType.checked});
         toast(`Saved ${path.join(".")}.`);
         view.refresh();
       } catch (error) {
+        if (error.mayHaveChanged) toast(error.message, true); // the reload removes this form
         message.textContent = error.message;
       }
     },
@@ -96,7 +102,7 @@ export function deleteDocument(view, key, document) {
   openDialog({
     title: "Delete this document?", content: tree(document), action: "Delete", danger: true,
     submit: async () => {
-      await callApi("delete", {...view.target, key});
+      await applyChange("delete", {...view.target, key});
       toast("Deleted the document.");
       view.refresh();
     },

@@ -26,6 +26,17 @@ function binary({base64, subType}) {
   return ["binData", "id", `UUID("${hex.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-")}")`];
 }
 
+/** A literal cannot be empty, or hold a slash or a control character as it is. */
+function regex({pattern, options}) {
+  const isLiteral = /^[^*/\p{C}\p{Zl}\p{Zp}][^/\p{C}\p{Zl}\p{Zp}]*$/u.test(pattern) && !/\\$|\[[^\]]*$/.test(pattern);
+  return ["regex", "id", isLiteral ? `/${pattern}/${options}` : `RegExp(${quote(pattern)}, ${quote(options)})`];
+}
+
+function code(text, {$scope}) {
+  if (!$scope) return ["javascript", "id", `Code(${quote(text)})`];
+  return ["javascriptWithScope", "id", `Code(${quote(text)}, ${inline(convert($scope))})`];
+}
+
 function shortened({start, rest}) {
   const {type = "omitted", style = "nothing", text = ""} = start === undefined ? {} : convert(start);
   return [type, style, `${text}… (${rest})`, `${text}… (${rest})`];
@@ -34,9 +45,9 @@ function shortened({start, rest}) {
 // Each returns the arguments of a Scalar. The JSON defaults to the wrapper itself.
 const WRAPPERS = new Map(Object.entries({
   $binary: binary,
-  $code: (code) => ["javascript", "id", `Code(${quote(code)})`],
+  $code: code,
   $date: date,
-  $dbPointer: (pointer) => ["dbPointer", "id", `DBPointer(${quote(pointer.$ref)}, "${pointer.$id.$oid}")`],
+  $dbPointer: (pointer) => ["dbPointer", "id", quote({$dbPointer: pointer})], // mongosh has no notation for it
   $maxKey: () => ["maxKey", "word", "MaxKey()"],
   $minKey: () => ["minKey", "word", "MinKey()"],
   $numberDecimal: (text) => ["decimal", "number", `Decimal128("${text}")`],
@@ -45,7 +56,7 @@ const WRAPPERS = new Map(Object.entries({
   $numberLong: (text) => ["long", "number", `Long("${text}")`],
   $oid: (hex) => ["objectId", "id", `ObjectId("${hex}")`],
   $psdbShortened: shortened,
-  $regularExpression: ({pattern, options}) => ["regex", "id", `/${pattern}/${options}`],
+  $regularExpression: regex,
   $symbol: (name) => ["symbol", "text", `BSONSymbol(${quote(name)})`],
   $timestamp: ({t, i}) => ["timestamp", "date", `Timestamp(${t}, ${i})`],
   $undefined: () => ["undefined", "nothing", "undefined"],
@@ -56,7 +67,7 @@ function unwrap(entries) {
   if (!WRAPPERS.has(name) || (second && second[0] !== "$scope")) return null;
   const wrapper = Object.fromEntries(entries);
   try {
-    const [type, style, text, json = quote(wrapper)] = WRAPPERS.get(name)(wrapper[name]);
+    const [type, style, text, json = quote(wrapper)] = WRAPPERS.get(name)(wrapper[name], wrapper);
     return typeof text === "string" ? new Scalar(type, style, text, json) : null;
   } catch {
     return null; // a stored document whose field only has the name of a wrapper
@@ -82,4 +93,14 @@ export function parseExtendedJson(text) {
 export function typeOf(value) {
   if (value instanceof Scalar) return value.type;
   return Array.isArray(value) ? "array" : "object";
+}
+
+export const fieldName = (name) => (/^[$A-Za-z_][\w$]*$/.test(name) ? name : quote(name));
+
+/** Returns a value in mongosh notation, on one line. */
+export function inline(value) {
+  if (value instanceof Scalar) return value.text;
+  const items = Array.isArray(value) ? value.map(inline) : Array.from(value, ([name, item]) => (name === REST_FIELD ? "" : `${fieldName(name)}: `) + inline(item));
+  const [start, end] = Array.isArray(value) ? "[]" : "{}";
+  return items.length ? `${start} ${items.join(", ")} ${end}` : start + end;
 }

@@ -1,9 +1,9 @@
 // The import dialog: it previews a file as the server reads it, and then imports it.
 
-import {session, UPLOAD_BYTES_MAX, uploadFile} from "./api.js";
+import {changing, session, UPLOAD_BYTES_MAX, uploadFile} from "./api.js";
 import {openDialog, READ_ONLY, toast} from "./controls.js";
 import {documentTable} from "./document_table.js";
-import {checkbox, choice, empty, errorText, h, input, replace} from "./dom.js";
+import {checkbox, choice, empty, errorText, h, input, notice, replace} from "./dom.js";
 import {parseExtendedJson} from "./extended_json.js";
 import {bytes, full, plural} from "./format.js";
 
@@ -14,8 +14,6 @@ const TOTALS = [["stop", "Stop"], ["skip", "Omit it (skip)"], ["keep", "Import i
 const APOSTROPHES = [["", "Remove before calls"], ["all", "Remove all (--unescapeFormulas)"], ["none", "Keep (--noUnescapeFormulas)"]];
 const TYPES = ["string", "int32", "int64", "double", "decimal", "boolean", "date", "date(02/01/2006)", "date(01/02/2006)", "date(02.01.2006)",
   "objectId", "uuid", "json", "binary(base64)", "binary(hex)", "auto"];
-
-const notice = (text) => h("p", {class: "notice"}, text);
 
 /** Returns the collection that a file stands for, or nothing if a further dot leaves it in doubt. */
 const collectionName = (name) => /^([^.]*)(\.[a-z][^.]*)?$/i.exec(name.replace(/\.(bz2|gz|xz|zip|zst)$/i, ""))?.[1] ?? "";
@@ -55,17 +53,37 @@ export function importFile(file, target, done) {
   const form = openDialog({
     title: `Import ${file.name} (${bytes(file.size)})`, action: "Import",
     content: [
-      h("div", {class: "fields", onchange: () => check({mayConfirm: true})}, input("Database", "db", {value: target.db || "test", required: true}),
+      h("div", {class: "fields", onchange: () => check()}, input("Database", "db", {value: target.db || "test", required: true}),
         input("Collection", "collection", {value: target.collection || collectionName(file.name), required: true})),
       h("div", {class: "fields", onchange: () => check()}, choice("Mode (--mode)", "mode", MODES), input("Match by (--upsertFields)", "upsertFields", {placeholder: "_id", disabled: true})),
       options, types, preview,
     ],
     submit: async (values) => {
-      report(await uploadFile("import", file, values), `${values.db}.${values.collection}`);
-      done({db: values.db, collection: values.collection});
+      const warned = shownWarning;
+      const isChosen = values.mode === "insert" && values.db === target.db && values.collection === target.collection;
+      await (JSON.stringify(values) === checked.input ? checked.done : check());
+      if (!checked.isValid || (shownWarning && shownWarning !== warned && !isChosen)) return false;
+      let reply;
+      isImporting = true;
+      form.elements.confirm.disabled = true;
+      try {
+        reply = await changing(uploadFile("import", file, values));
+      } catch (error) {
+        check();
+        throw error;
+      } finally {
+        isImporting = false;
+      }
+      report(reply, `${values.db}.${values.collection}`);
+      return done({db: values.db, collection: values.collection});
     },
   });
+  // An edit may correct what the last check has refused, and a click on Import then checks it.
+  form.addEventListener("input", () => { form.elements.confirm.disabled = isImporting; });
   let checking;
+  let checked;
+  let isImporting = false;
+  let shownWarning = ""; // what happens to stored documents, which the user must have seen
 
   /** Shows an input for each column. They are kept while the columns stay the same, and with them the focus. */
   function showTypes(columns) {
@@ -77,33 +95,46 @@ export function importFile(file, target, done) {
     types.hidden = !columns.length;
   }
 
-  /** A click on Import ends the edit of the destination, so the check that follows must not disable the button. */
-  async function check({mayConfirm = false} = {}) {
+  function check() {
+    form.elements.upsertFields.disabled = form.elements.mode.value === "insert";
+    const values = Object.fromEntries(new FormData(form));
+    checked = {input: JSON.stringify(values), isValid: false};
+    checked.done = showPreview(values, checked);
+    return checked.done;
+  }
+
+  async function showPreview(values, outcome) {
     checking?.abort();
     checking = new AbortController();
-    form.elements.upsertFields.disabled = form.elements.mode.value === "insert";
-    if (!mayConfirm) form.elements.confirm.disabled = true;
     preview.setAttribute("aria-busy", "true");
     if (!preview.childNodes.length) replace(preview, empty("Checking the file…"));
     try {
-      const values = Object.fromEntries(new FormData(form));
       const reply = await uploadFile("import", file, {...values, db: values.db || "test", collection: values.collection || "new", preview: "yes"}, checking.signal);
       showTypes(reply.columns);
-      replace(preview, h("p", {class: "detected"}, reply.summary), reply.warnings.map(notice), reply.errors.map(errorText),
-        values.mode !== "insert" && notice(`Up to ${plural(reply.count, "stored document")} will be ${values.mode === "merge" ? "changed" : "replaced"}.`
-          + `${reply.columns.length ? " Cells keep the types that the collection has, unless you declare one." : ""}`),
+      shownWarning = storedWarning(reply, values);
+      outcome.isValid = reply.count > 0;
+      replace(preview, Boolean(shownWarning) && notice(shownWarning), h("p", {class: "detected"}, reply.summary),
+        reply.warnings.map((text) => notice(text)), reply.errors.map(errorText),
         reply.count > 0 && documentTable(reply.documents.map(parseExtendedJson)));
-      form.elements.confirm.disabled = !reply.count;
     } catch (error) {
       if (error.name === "AbortError") return;
       replace(preview, errorText(error.message));
-      form.elements.confirm.disabled = true;
       options.open = true;
     }
+    form.elements.confirm.disabled = isImporting || !outcome.isValid;
     preview.removeAttribute("aria-busy");
   }
 
   check();
+}
+
+function storedWarning({existing, count, columns}, {db, collection, mode}) {
+  if (mode !== "insert") {
+    return `Up to ${plural(count, "stored document")} will be ${mode === "merge" ? "changed" : "replaced"} in ${db}.${collection}.`
+      + `${columns.length ? " Cells keep the types that the collection has, unless you declare one." : ""}`;
+  }
+  if (!existing) return "";
+  return `${db}.${collection} already exists${existing.gap ? "" : `, with ${plural(existing.count, "document")}`}. The file's documents will be added to it.`;
 }
 
 function report({written, unchanged, failed, errors, writeWarnings}, namespace) {
@@ -112,7 +143,7 @@ function report({written, unchanged, failed, errors, writeWarnings}, namespace) 
   else {
     openDialog({
       title: failed ? `${plural(failed, "document")} could not be imported` : "Imported with warnings",
-      content: [h("p", {}, text), errors.map(errorText), writeWarnings.map(notice)],
+      content: [h("p", {}, text), errors.map(errorText), writeWarnings.map((text) => notice(text))],
     });
   }
 }

@@ -1,9 +1,9 @@
 // The Indexes tab, and links that suggest an index.
 
 import {createSearchIndex, searchIndexes} from "./admin/search_indexes.js";
-import {callApi, session} from "./api.js";
+import {applyChange, callApi, session} from "./api.js";
 import {editButton, openDialog, READ_ONLY, toast} from "./controls.js";
-import {checkbox, empty, h, input, table} from "./dom.js";
+import {checkbox, empty, gapNotices, h, input, notice, table} from "./dom.js";
 import {bytes, full, moment} from "./format.js";
 import {link} from "./routes.js";
 
@@ -14,15 +14,19 @@ const REASONS = {
   join: "A joined collection lacks an index.",
 };
 
-/** Renders advice with a link to the Indexes tab that fills in the key pattern. */
-export function indexAdvice(db, {collection, keys, reason}) {
+/**
+ * Renders advice with a link to the Indexes tab that fills in the key pattern. The link keeps
+ * the query, which has the `parameters` and runs on `target`. From a joined collection, it leads back.
+ */
+export function indexAdvice(target, parameters, {collection, keys, reason}) {
+  const kept = collection === target.collection ? parameters : {back: link(target, "plan", parameters)};
   return h("span", {class: "suggestion"}, `${REASONS[reason]} Suggested index on ${collection}: `,
-    h("a", {href: link({db, collection}, "indexes", {create: keys})}, h("code", {}, keys)));
+    h("a", {href: link({db: target.db, collection}, "indexes", {...kept, create: keys})}, h("code", {}, keys)));
 }
 
 export async function indexesTab(view, signal) {
   if (view.isView) return empty("A view has no indexes of its own. It uses those of its source collection.");
-  const [{indexes}, search] = await Promise.all([callApi("indexes", view.target, signal), view.info.kind !== "timeseries" && searchIndexes(view, signal)]);
+  const [{indexes, gaps}, search] = await Promise.all([callApi("indexes", view.target, signal), view.info.kind !== "timeseries" && searchIndexes(view, signal)]);
   const suggested = view.parameters.create;
   if (suggested && session.mayEdit) {
     view.forget("create");
@@ -40,6 +44,7 @@ export async function indexesTab(view, signal) {
     suggested && !session.mayEdit && h("p", {class: "notice"}, "Suggested index: ", h("code", {}, suggested), `. ${READ_ONLY}`),
     h("div", {class: "toolbar"}, h("div", {class: "buttons"}, editButton("Create index", () => createIndex(view, "")),
       search && editButton("Create search index", () => createSearchIndex(view)))),
+    gapNotices(gaps),
     h("div", {class: "card indexes stacked"}, table(["Name", "Keys", "Properties", "Size", "Uses", ""], rows, "No indexes.")),
     search,
   ];
@@ -55,16 +60,17 @@ function createIndex(view, keys) {
       checkbox("Unique", "unique"),
     ],
     submit: async (values) => {
-      const {name} = await callApi("createIndex", {...view.target, ...values});
+      const {name} = await applyChange("createIndex", {...view.target, ...values});
       toast(`Created the index ${name}.`);
-      view.refresh();
+      if (keys && view.parameters.back?.startsWith("#/data/")) location.hash = view.parameters.back;
+      else view.refresh();
     },
   });
 }
 
 async function hideIndex(view, {name, hidden}) {
   try {
-    await callApi("hideIndex", {...view.target, name, hidden: !hidden});
+    await applyChange("hideIndex", {...view.target, name, hidden: !hidden});
     toast(hidden ? `Queries can use ${name} again.` : `Queries no longer use ${name}, but it is kept up to date.`);
     view.refresh();
   } catch (error) {
@@ -72,12 +78,16 @@ async function hideIndex(view, {name, hidden}) {
   }
 }
 
-function dropIndex(view, {name, keys}) {
+function dropIndex(view, {name, keys, properties}) {
   openDialog({
     title: `Drop the index ${name}?`, action: "Drop index", danger: true,
-    content: h("p", {}, "Queries that use ", h("code", {}, keys), " may become slower."),
+    content: [
+      h("p", {}, "Queries that use ", h("code", {}, keys), " may become slower."),
+      properties.includes("unique") && notice("The collection will accept duplicates of these fields."),
+      properties.some((text) => text.startsWith("expireAfterSeconds")) && notice("Documents will no longer expire."),
+    ],
     submit: async () => {
-      await callApi("dropIndex", {...view.target, name});
+      await applyChange("dropIndex", {...view.target, name});
       toast(`Dropped the index ${name}.`);
       view.refresh();
     },

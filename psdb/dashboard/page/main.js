@@ -3,19 +3,25 @@
 import {AccountsView} from "./admin/accounts.js";
 import {callApi, LoginRequired, session, storeEditToken, TokenRequired} from "./api.js";
 import {ClusterView} from "./cluster.js";
+import {suspendDialogs} from "./controls.js";
 import {DataView} from "./data.js";
-import {h} from "./dom.js";
+import {h, notice} from "./dom.js";
+import {summarize} from "./health.js";
 import {currentRoute} from "./routes.js";
+
+const POLL_TIMEOUT_MS = 12_000; // the server answers within ten seconds, even without news
 
 const main = document.getElementById("main");
 const health = document.getElementById("health");
 const warning = document.getElementById("warning");
 const logout = document.getElementById("logout");
+const account = document.getElementById("account");
 const readOnly = document.getElementById("read-only");
 const pause = (ms) => new Promise((done) => { setTimeout(done, ms); });
 
 let cluster = new ClusterView();
 let data = new DataView(failed);
+let accounts;
 let loggedIn = () => {};
 let isLoggingOut = false;
 
@@ -37,9 +43,10 @@ async function navigate() {
   if (!document.getElementById("login")) route();
 }
 
-function updateSession({mayEdit, user}) {
+function updateSession({mayEdit, user, source}) {
   const changed = mayEdit !== session.mayEdit;
-  Object.assign(session, {mayEdit, user});
+  Object.assign(session, {mayEdit, user, source});
+  account.textContent = user && `${user}@${source}`;
   logout.hidden = !user;
   readOnly.hidden = mayEdit;
   if (changed) data = new DataView(failed);
@@ -56,7 +63,7 @@ function route() {
     if (!data.node.isConnected) main.replaceChildren(data.node);
     data.open(place);
   } else if (view === "users") {
-    const accounts = new AccountsView(failed);
+    accounts = new AccountsView(failed);
     main.replaceChildren(accounts.node);
     accounts.load();
   } else {
@@ -68,7 +75,7 @@ function route() {
 function failed(error) {
   // Logging out reloads the page, which would discard what the user has typed into the form.
   if (isLoggingOut) return;
-  if (error instanceof LoginRequired && !document.getElementById("login")) showLogin();
+  if (error instanceof LoginRequired && !document.getElementById("login")) showLogin(error.reason);
   if (error instanceof TokenRequired && !document.getElementById("private")) showPrivate();
 }
 
@@ -80,7 +87,12 @@ function showPrivate() {
     h("p", {}, "Open the editing URL that PSDB printed at startup. Its token changes at every start.")));
 }
 
-function showLogin() {
+/** What the user has typed into a dialog is kept, in case the same user logs in again. */
+function showLogin(reason) {
+  const previous = {...session};
+  const resumeDialogs = suspendDialogs();
+  account.textContent = "";
+  warning.hidden = true;
   logout.hidden = true;
   readOnly.hidden = true;
   setHealth("", "");
@@ -94,13 +106,15 @@ function showLogin() {
       await callApi("login", Object.fromEntries(new FormData(form)));
       updateSession(await callApi("session"));
       cluster = new ClusterView();
-      data = new DataView(failed);
+      const isSame = previous.user === session.user && previous.source === session.source;
+      if (!isSame) data = new DataView(failed);
       route();
+      resumeDialogs(isSame);
       loggedIn();
     } catch (error) {
       message.textContent = error.message;
     }
-  }}, h("h1", {}, "Log in"), input("User name", "user", "text", ""), input("Password", "password", "password", ""),
+  }}, h("h1", {}, "Log in"), Boolean(reason) && notice(reason), input("User name", "user", "text", ""), input("Password", "password", "password", ""),
   input("Authentication database", "source", "text", "admin"), message, h("button", {class: "main"}, "Log in"));
   main.replaceChildren(form);
   form.elements.user.focus();
@@ -109,20 +123,6 @@ function showLogin() {
 function setHealth(kind, text) {
   health.className = kind;
   health.textContent = text;
-}
-
-function updateHealth(state) {
-  const members = [...state.routers, ...state.sets.flatMap((set) => set.members)].filter((item) => !item.inside);
-  const bad = members.filter((item) => ["DOWN", "SILENT"].includes(item.role));
-  const withoutPrimary = state.sets.filter((set) => set.role !== "" && !set.members.some((item) => ["PRIMARY", "UNKNOWN"].includes(item.role)));
-  const unknown = members.filter((item) => item.role === "UNKNOWN");
-  const [worst] = state.findings || [];
-  if (withoutPrimary.length) setHealth("bad", `${withoutPrimary.map((set) => set.name).join(", ")}: no primary`);
-  else if (worst?.severity === "error") setHealth("bad", `${worst.member}: writes are blocked`);
-  else if (bad.length) setHealth("warn", `${bad.length} of ${members.length} servers down`);
-  else if (worst) setHealth("warn", `${worst.member} needs attention`);
-  else if (unknown.length) setHealth("warn", `${unknown.length} of ${members.length} servers not visible from here`);
-  else setHealth("good", members.length === 1 ? "1 server, healthy" : `${members.length} servers, all healthy`);
 }
 
 function showWarning(servers) {
@@ -137,12 +137,13 @@ async function poll() {
   let after = 0;
   for (;;) {
     try {
-      const state = await callApi("news", {after});
+      const state = await callApi("news", {after}, AbortSignal.timeout(POLL_TIMEOUT_MS));
       after = state.tick;
       // A poll that began before the token was stored still reports a read-only session.
-      if (state.mayEdit !== session.mayEdit && updateSession(await callApi("session"))) route();
+      const isOther = state.mayEdit !== session.mayEdit || state.user !== session.user;
+      if (isOther && updateSession(await callApi("session"))) route();
       cluster.update(state);
-      if (state.sets && !state.loading) updateHealth(state);
+      if (state.sets && !state.loading) setHealth(...summarize(state));
       showWarning(state.unprotected || []);
     } catch (error) {
       if (error instanceof LoginRequired) {
@@ -151,7 +152,10 @@ async function poll() {
         after = 0;
       } else {
         if (error instanceof TokenRequired) failed(error);
-        else setHealth("bad", "Cannot reach the dashboard server");
+        else {
+          setHealth("bad", "Cannot reach the dashboard server");
+          cluster.lose(error.message);
+        }
         await pause(1000);
       }
     }
@@ -163,6 +167,10 @@ logout.addEventListener("click", async () => {
   // If the request fails, the reloaded page shows whether the session has ended.
   await Promise.allSettled([callApi("logout")]);
   location.reload();
+});
+window.addEventListener("stale", () => {
+  if (data.node.isConnected) data.refresh();
+  if (accounts?.node.isConnected) accounts.load();
 });
 window.addEventListener("hashchange", navigate);
 await navigate();

@@ -1,13 +1,24 @@
 // Time series charts of the last five minutes. The graphics scale with the page, but their labels do not.
 
-import {h, svg} from "./dom.js";
+import {gapNotices, h, replace, svg} from "./dom.js";
 import {short} from "./format.js";
 import {axis, linearScale} from "./scales.js";
 
 const SPAN = 300;
 const MINUTES = {ticks: [5, 4, 3, 2, 1, 0].map((ago) => ({at: ago, text: ago ? `−${ago} min` : "now"})), position: (ago) => 100 - 20 * ago};
 
-/** A time series chart. `draw(points)` displays the latest points. */
+/** Returns the indexes of each unbroken run of known values. */
+function knownRuns(values) {
+  const runs = [];
+  values.forEach((value, at) => {
+    if (value === null) return;
+    if (!at || values[at - 1] === null) runs.push([]);
+    runs.at(-1).push(at);
+  });
+  return runs;
+}
+
+/** A time series chart. `draw(points, gaps)` displays the latest points. A value of null is unknown. */
 export class TimeChart {
   constructor(title, unit, series, least) {
     this.series = series;
@@ -17,6 +28,7 @@ export class TimeChart {
     this.at = null;
     this.picture = svg("svg", {viewBox: `0 0 ${SPAN} 100`, preserveAspectRatio: "none", "aria-hidden": true});
     this.scale = h("div");
+    this.gaps = h("div");
     this.when = h("span", {class: "when"});
     this.values = series.map(() => h("b"));
     const legend = series.map((item, at) => h("span", {class: `key s${at}`}, item.name, this.values[at]));
@@ -26,7 +38,7 @@ export class TimeChart {
       onpointerleave: () => { this.at = null; this.label(); },
     }, this.picture);
     this.node = h("section", {class: "card chart", "aria-label": title},
-      h("h2", {}, title, h("small", {}, unit)),
+      h("h2", {}, title, h("small", {}, unit)), this.gaps,
       h("div", {class: "frame"}, this.scale, plot, axis("x", MINUTES)), h("div", {class: "legend"}, legend, this.when));
   }
 
@@ -37,7 +49,8 @@ export class TimeChart {
     this.label();
   }
 
-  draw(points) {
+  draw(points, gaps) {
+    replace(this.gaps, gapNotices(gaps));
     this.points = points;
     const lines = this.series.map((item) => points.map(item.value));
     const highest = Math.max(this.least, ...lines.flat().filter((item) => item !== null));
@@ -46,19 +59,12 @@ export class TimeChart {
     const shapes = scale.ticks.map((tick) => 100 - scale.position(tick.at))
       .map((y) => svg("line", {class: "grid", x1: 0, x2: SPAN, y1: y, y2: y}));
     lines.forEach((line, at) => {
-      let path = "";
-      let pen = "M";
-      line.forEach((value, x) => {
-        if (value === null) { pen = "M"; return; }
-        path += `${pen}${start + x},${(100 - scale.position(value)).toFixed(1)}`;
-        if (pen === "M") path += "h0"; // makes an isolated point visible
-        pen = "L";
-      });
-      if (!path) return;
-      if (this.series[at].area) {
-        shapes.push(svg("path", {class: `area s${at}`, d: `${path}L${SPAN - 1},100L${start},100Z`}));
+      for (const run of knownRuns(line)) {
+        const corners = run.map((x) => `${start + x},${(100 - scale.position(line[x])).toFixed(1)}`);
+        const path = `M${corners.join("L")}h0`; // h0 makes an isolated point visible
+        if (this.series[at].area) shapes.push(svg("path", {class: `area s${at}`, d: `${path}V100H${start + run[0]}Z`}));
+        shapes.push(svg("path", {class: `line s${at}`, d: path}));
       }
-      shapes.push(svg("path", {class: `line s${at}`, d: path}));
     });
     this.picture.replaceChildren(...shapes);
     this.scale.replaceChildren(axis("y", scale));

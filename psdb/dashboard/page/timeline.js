@@ -1,13 +1,14 @@
 // The timeline of cluster events: starts, outages, elections and chunk moves.
 
-import {empty, h} from "./dom.js";
+import {empty, gapNotices, h, whenComplete} from "./dom.js";
 import {moment} from "./format.js";
 
-export function timeline(events) {
+export function timeline(events, gaps) {
   const items = events.map(({at, kind, text}) => h("li", {class: kind},
     h("time", {datetime: new Date(at).toISOString()}, moment(at)), h("i"), h("b", {}, kind), h("span", {}, text)));
   return [
     h("h2", {}, "Events", h("small", {}, "latest first")),
-    items.length ? h("ol", {class: "timeline scroll", tabindex: 0}, items) : empty("No events."),
+    gapNotices(gaps),
+    items.length ? h("ol", {class: "timeline scroll", tabindex: 0}, items) : whenComplete(gaps, empty("No events.")),
   ];
 }

@@ -1,4 +1,4 @@
-// Rendering of parsed documents: as a tree, on one line, and as JSON.
+// Rendering of parsed documents: as a tree and as JSON.
 
 import {h} from "./dom.js";
 import {REST_FIELD, Scalar} from "./extended_json.js";
@@ -9,16 +9,6 @@ const LONG_CHARACTERS = 600;
 const sizeOf = (value) => value.size ?? value.length;
 const brackets = (value) => (Array.isArray(value) ? "[]" : "{}");
 const scalar = (value, text) => h("span", {class: `v ${value.style}${text.length > LONG_CHARACTERS ? " long" : ""}`, title: value.type}, text);
-
-export const fieldName = (name) => (/^[$A-Za-z_][\w$]*$/.test(name) ? name : JSON.stringify(name));
-
-/** Returns a value in mongosh notation, on one line. */
-export function inline(value) {
-  if (value instanceof Scalar) return value.text;
-  const items = Array.isArray(value) ? value.map(inline) : Array.from(value, ([name, item]) => (name === REST_FIELD ? "" : `${fieldName(name)}: `) + inline(item));
-  const [start, end] = brackets(value);
-  return items.length ? `${start} ${items.join(", ")} ${end}` : start + end;
-}
 
 /** Makes a value start `edit(node)` on a double click or Enter, if there is such a function. */
 export function editable(node, edit) {

@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -66,6 +67,19 @@ class Dashboard:
     def edit(self, call: str, **body: Any) -> Any:
         """Call the API with the edit token."""
         return self._call(call, body, {"X-Edit-Token": self.token})
+
+    def log_in(self, user: str) -> None:
+        """Make the following calls as a user whose password is `secret`."""
+        login = json.dumps({"user": user, "password": "secret"}).encode()
+        cookie = self.send("POST", "/api/login", login)[1]["Set-Cookie"]
+        self.headers["Cookie"] = cookie.partition(";")[0]
+
+    def states(self, count: int) -> Iterator[Any]:
+        """Yield the next states of the cluster, which are a second apart."""
+        state = self.ask("news")
+        for _ in range(count):
+            state = self.ask("news", after=state["tick"])
+            yield state
 
     def _call(self, call: str, body: dict[str, Any], headers: dict[str, str]) -> Any:
         status, _, text = self.send("POST", f"/api/{call}", json.dumps(body).encode(), **headers)

@@ -179,7 +179,7 @@ def test_a_rejected_write_reports_its_cause(dashboard: Dashboard, db: Database[A
     where = {"db": "work", "collection": "c"}
     message = dashboard.edit("insert", **where, text="[{_id: 1}, {_id: 1}, {_id: 2}]")
     assert "duplicate key" in message
-    assert message.endswith("(1 of 3 documents were inserted)")
+    assert message.endswith("1 of 3 documents were inserted; the editor has the others.")
     for text in ("", "5", "[]", "[1]", "{} {}", "{a: ObjectId('x')}"):
         assert isinstance(dashboard.edit("insert", **where, text=text), str), text
     assert dashboard.ask("documents", **where, projection="{_id: 'x'}")["keys"] == [None]

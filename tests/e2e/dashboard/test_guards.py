@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.error import URLError
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 import pytest
 from pymongo import MongoClient
@@ -113,5 +113,8 @@ def test_it_starts_and_stops_with_psdb_up(tmp_path: Path) -> None:
         )
         with urlopen(found[1], timeout=10) as page:
             assert b"<title>PSDB</title>" in page.read()
+        call = Request(f"{found[1]}api/session", b"{}", {"Origin": found[1].rstrip("/")})
+        with urlopen(call, timeout=10) as reply:
+            assert "restart it with --dashboardWrites, and" in json.load(reply)["writeRefusal"]
     with pytest.raises(URLError):
         urlopen(found[1], timeout=10)

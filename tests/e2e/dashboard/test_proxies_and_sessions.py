@@ -8,6 +8,7 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
+from urllib.request import urlopen
 
 import pytest
 from pymongo import MongoClient
@@ -145,3 +146,25 @@ def test_a_member_with_two_names_is_shown_once(tmp_path: Path) -> None:
             wait_until(lambda: dashboard.ask("news", after=3)["tick"] > 3, "several polls")
             (replica_set,) = dashboard.ask("news")["sets"]
     assert [member["address"] for member in replica_set["members"]] == [alias]
+
+
+@pytest.mark.parametrize(("chunks", "status"), [
+    (b"1\r\n{\r\n1;name=value\r\n}\r\n0\r\n\r\n", 200),
+    (b"2\r\n{}}\r\n0\r\n\r\n", 400),
+    (b"-2\r\n{}\r\n0\r\n\r\n", 400),
+    (b"fffff\r\n", 413),
+])  # fmt: skip
+def test_a_chunked_body_is_read(dashboard: Dashboard, chunks: bytes, status: int) -> None:
+    chunked = {"Transfer-Encoding": "chunked"}
+    assert dashboard.send("POST", "/api/logout", chunks, **chunked)[0] == status
+
+
+def test_it_listens_on_ipv6(protected: Server) -> None:
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        pytest.skip("this machine has no IPv6 loopback address")
+    with Dashboard(protected.uri, "--bind_ip", "::1") as dashboard:
+        assert dashboard.url == f"http://[::1]:{dashboard.port}/"
+        with urlopen(dashboard.url, timeout=20) as page:
+            assert b"<title>PSDB</title>" in page.read()

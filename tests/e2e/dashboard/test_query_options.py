@@ -61,3 +61,32 @@ def test_a_plan_counts_orphans():
 def test_a_poll_of_operations_is_recognized():
     assert is_monitoring_query({"pipeline": [{"$currentOp": {}}, {"$match": {}}]})
     assert not is_monitoring_query({"pipeline": [{"$match": {}}]})
+
+
+def test_a_chart_and_a_schema_respect_the_limit(page, c):
+    page.open("c", "chart", sort="{_id: -1}", queryLimit="3", by="s")
+    assert page.text(".bars").split() == ["A", "2", "a", "1"]
+    page.open("c", "schema", queryLimit="3")
+    assert "3 documents" in page.text(".result .empty")
+
+
+@pytest.mark.parametrize(("key", "labels"), [
+    ("{$concat: ['2025-0', {$toString: '$m'}]}", ["2025-01", "2025-02", "2025-03"]),
+    ("'$m'", ["1", "2", "3"]),
+    ("'$name'", ["Feb", "Jan", "Mar"]),
+])  # fmt: skip
+def test_a_chart_of_groups_shows_their_sums_in_order(page, db, key, labels):
+    sales = {1: ("Jan", 5), 2: ("Feb", 9), 3: ("Mar", 7)}
+    db.c.insert_many({"m": m, "name": name, "n": n} for m, (name, n) in sales.items())
+    pipeline = f"[{{$group: {{_id: {key}, total: {{$sum: '$n'}}}}}}, {{$sort: {{_id: 1}}}}]"
+    page.open("c", "chart", query=pipeline)
+    sums = ["9", "5", "7"] if "Jan" in labels else ["5", "9", "7"]
+    assert page.rows(".chart-values") == [list(pair) for pair in zip(labels, sums, strict=True)]
+
+
+def test_creating_a_suggested_index_keeps_the_query(page, c):
+    page.open("c", "plan", query="{s: 'b'}")
+    page.click(".suggestion a")
+    page.confirm()
+    page.click(".tabs >> text=Plan")
+    page.wait(".steps .plan:text-is('IXSCAN')")

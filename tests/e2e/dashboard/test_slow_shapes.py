@@ -88,3 +88,10 @@ def test_a_batch_of_different_writes_counts_once() -> None:
     routed = entry(1, 200, {"q": {"a": 1}}, command="update")
     parts = [entry(1, 150, {"q": {name: 1}}, "COLLSCAN", command="update") for name in "ab"]
     assert [(row["count"], row["totalMs"]) for row, _ in group([routed, *parts])] == [(1, 200)]
+
+
+def test_the_parts_of_a_stopped_request_may_end_after_it() -> None:
+    query = {"filter": {"a": 1}}
+    parts = [entry(6, 4000, query, "COLLSCAN") for _ in range(2)]
+    rows = group([entry(5, 3000, query, errName="Interrupted"), *parts])
+    assert [(row["count"], row["totalMs"]) for row, _ in rows] == [(1, 3000)]

@@ -90,7 +90,7 @@ def test_the_dashboard_needs_no_direct_access(cluster):
         news = dashboard.ask("news")
         members = [member for one in news["sets"] for member in one["members"]]
         assert [(one["role"], one["connections"] > 0) for one in members] == [("PRIMARY", True)] * 3
-        assert not news["catalogError"]
+        assert not news["gaps"]["servers"]
         assert len(dashboard.ask("documents", db="shop", collection="o")["documents"]) == 20
 
 

@@ -1,9 +1,9 @@
 // The Users view: users and custom roles.
 
-import {callApi, session} from "../api.js";
+import {applyChange, callApi, session} from "../api.js";
 import {codeField} from "../code_input.js";
-import {confirmDestruction, editButton, iconButton, openDialog, toast} from "../controls.js";
-import {errorText, h, input, loading, replace, table} from "../dom.js";
+import {confirmDestruction, consequences, editButton, iconButton, ifConsequences, openDialog, toast} from "../controls.js";
+import {errorText, gapNotices, h, input, loading, replace, table, whenComplete} from "../dom.js";
 import {plural} from "../format.js";
 
 const BUILT_IN = ["read", "readWrite", "dbAdmin", "userAdmin", "dbOwner", "readAnyDatabase", "readWriteAnyDatabase", "dbAdminAnyDatabase",
@@ -35,30 +35,33 @@ export class AccountsView {
     const users = this.users.map((user) => h("tr", {}, start(user), buttons(() => this.editUser(user), () => this.dropUser(user))));
     const roles = this.roles.map((role) => h("tr", {}, start(role), h("td", {class: "sample"}, h("code", {}, role.privileges)), buttons(() => this.editRole(role), () => this.dropRole(role))));
     replace(this.node,
-      h("div", {class: "heading"}, h("h1", {}, "Users"), editButton("Add user", () => this.editUser())),
-      problem || h("div", {class: "card listing users stacked"}, table(["Name", "Database", "Roles", ""], users, "No users.")),
+      h("div", {class: "heading"}, h("h1", {}, "Users"), h("div", {class: "buttons"},
+        Boolean(session.user) && editButton("Change my password", changePassword), editButton("Add user", () => this.editUser()))),
+      problem || h("div", {class: "card listing users stacked"}, gapNotices(this.gaps.users), table(["Name", "Database", "Roles", ""], users, whenComplete(this.gaps.users, "No users."))),
       !problem && [h("div", {class: "heading"}, h("h1", {}, "Custom roles"), editButton("Add role", () => this.editRole())),
-        h("div", {class: "card listing roles stacked"}, table(["Name", "Database", "Inherits", "Privileges", ""], roles, "No custom roles."))]);
+        h("div", {class: "card listing roles stacked"}, gapNotices(this.gaps.roles),
+          table(["Name", "Database", "Inherits", "Privileges", ""], roles, whenComplete(this.gaps.roles, "No custom roles.")))]);
   }
 
   async run(call, request, outcome) {
-    try {
-      await callApi(call, request);
-      toast(outcome);
-    } finally {
-      this.load();
-    }
+    await applyChange(call, request);
+    toast(outcome);
+    this.load();
   }
 
   /** Returns an editable list of roles, and a function that reads it. */
   rolesInput(label, roles) {
+    const edited = (edit) => {
+      edit();
+      rows.dispatchEvent(new Event("input", {bubbles: true}));
+    };
     const row = ({role, db}) => {
       const node = h("div", {class: "role"}, input("Role", "role", {value: role, list: "role-names", required: true}),
-        input("On database", "roleDb", {value: db, required: true}), iconButton("Remove", () => node.remove()));
+        input("On database", "roleDb", {value: db, required: true}), iconButton("Remove", () => edited(() => node.remove())));
       return node;
     };
     const rows = h("div", {}, roles.map(row));
-    const node = h("fieldset", {}, h("legend", {}, label), rows, h("button", {type: "button", onclick: () => rows.append(row({}))}, "Grant a role"),
+    const node = h("fieldset", {}, h("legend", {}, label), rows, h("button", {type: "button", onclick: () => edited(() => rows.append(row({})))}, "Grant a role"),
       h("datalist", {id: "role-names"}, [...BUILT_IN, ...this.roles.map(({name}) => name)].map((value) => h("option", {value}))));
     const read = () => [...rows.children].map((item) => ({role: item.querySelector("[name=role]").value, db: item.querySelector("[name=roleDb]").value}));
     return [node, read];
@@ -67,10 +70,12 @@ export class AccountsView {
   editUser(user) {
     const [roles, readRoles] = this.rolesInput("Roles", user?.roles || [{role: "read"}]);
     const password = input(user ? "New password (optional)" : "Password", "password", {type: "password", autocomplete: "new-password"});
+    const changes = () => ({name: user.name, db: user.db, grant: without(readRoles(), user.roles), revoke: without(user.roles, readRoles())});
     openDialog({
       title: user ? `User ${user.name}` : "Add a user", action: user ? "Save" : "Add user", content: [!user && identity(), password, roles],
+      preview: user && (() => ifConsequences("updateUser", changes(), "Save anyway")),
       submit: ({name, db, password: text}) => (user
-        ? this.run("updateUser", {name: user.name, db: user.db, password: text, grant: without(readRoles(), user.roles), revoke: without(user.roles, readRoles())}, `Saved the user ${user.name}.`)
+        ? this.run("updateUser", {...changes(), password: text}, `Saved the user ${user.name}.`)
         : this.run("createUser", {name, db, password: text, roles: readRoles()}, `Added the user ${name}.`)),
     });
   }
@@ -80,6 +85,7 @@ export class AccountsView {
     openDialog({
       title: role ? `Role ${role.name}` : "Add a role", action: role ? "Save" : "Add role",
       content: [!role && identity(), codeField("Privileges", "privileges", role?.privileges || "", {rows: 5, placeholder: PRIVILEGES}), roles],
+      previewsAtOnce: Boolean(role), preview: role && (async () => ({content: await consequences("updateRole", {name: role.name, db: role.db})})),
       submit: ({name = role.name, db = role.db, privileges}) => this.run(role ? "updateRole" : "createRole", {name, db, privileges, roles: readRoles()}, `Saved the role ${name}.`),
     });
   }
@@ -87,18 +93,32 @@ export class AccountsView {
   dropUser({name, db, roles}) {
     confirmDestruction({
       title: `Drop the user ${name}?`, action: "Drop user",
-      describe: () => `This deletes 1 user of ${db}, with ${plural(roles.length, "role")}.${name === session.user ? " You are logged in with this name." : ""}`,
+      describe: async () => [`This deletes 1 user of ${db}, with ${plural(roles.length, "role")}.`, await consequences("dropUser", {name, db})],
       submit: () => this.run("dropUser", {name, db}, `Dropped the user ${name}.`),
     });
   }
 
   dropRole({name, db}) {
-    const holders = this.users.filter(({roles}) => roles.some((role) => role.role === name && role.db === db));
     confirmDestruction({
-      title: `Drop the role ${name}?`, action: "Drop role", describe: () => `This revokes the role from ${plural(holders.length, "user")}.`,
+      title: `Drop the role ${name}?`, action: "Drop role", describe: () => consequences("dropRole", {name, db}),
       submit: () => this.run("dropRole", {name, db}, `Dropped the role ${name}.`),
     });
   }
+}
+
+/** It needs only the action `changeOwnPassword`. The session has the old password, so it is replaced. */
+function changePassword() {
+  const {user, source} = session;
+  const field = (label, name) => input(label, name, {type: "password", autocomplete: "new-password", required: true});
+  openDialog({
+    title: `Change the password of ${user}`, action: "Change password", content: [field("New password", "password"), field("Repeat it", "repeated")],
+    submit: async ({password, repeated}) => {
+      if (password !== repeated) throw new Error("The passwords differ.");
+      await applyChange("updateUser", {name: user, db: source, password});
+      toast("Changed your password.");
+      await callApi("login", {user, source, password}).catch(() => {}); // otherwise the login form follows
+    },
+  });
 }
 
 function identity() {

@@ -1,13 +1,12 @@
 // The dialogs that update or delete all documents that match the filter.
 
-import {callApi} from "../api.js";
+import {applyChange, callApi} from "../api.js";
 import {codeField, pipelineKinds} from "../code_input.js";
 import {confirmDestruction, openDialog, toast} from "../controls.js";
 import {documentTable} from "../document_table.js";
-import {empty, h, replace} from "../dom.js";
-import {parseExtendedJson} from "../extended_json.js";
+import {empty, h} from "../dom.js";
+import {inline, parseExtendedJson} from "../extended_json.js";
 import {plural} from "../format.js";
-import {inline} from "../values.js";
 
 const PREVIEW_DOCUMENTS = 3;
 
@@ -29,12 +28,9 @@ function change([before, after]) {
     rows.length ? rows : empty(after.size > 1 ? "A value changes beyond the part that is displayed." : "No change."));
 }
 
-/** The button first shows a preview, and updates only while the text is the one that was previewed. */
 export function updateMany(view) {
   const selected = selection(view);
-  const preview = h("div", {class: "preview"});
-  let previewed = false;
-  const form = openDialog({
+  openDialog({
     title: `Update documents of ${view.namespace}`, action: "Preview",
     content: [
       filterText(selected),
@@ -42,34 +38,18 @@ export function updateMany(view) {
         names: view.names, kinds: (text) => (text.trim().startsWith("[") ? pipelineKinds() : ["update"]), rows: 4, required: true, placeholder: '{ $set: { status: "done" } }',
       }),
       h("details", {}, h("summary", {}, "Options"), codeField("Array filters", "arrayFilters", "", {names: view.names, kinds: ["query"], placeholder: '[{ "item.qty": { $gt: 1 } }]'})),
-      preview,
     ],
+    preview: async (values) => {
+      const {count, changes} = await callApi("previewUpdate", {...selected, ...values});
+      const matches = h("p", {class: "detected"}, `The filter matches ${plural(count, "document")}.`, count > changes.length && ` These are the first ${changes.length}.`);
+      return {action: `Update ${plural(count, "document")}`, content: h("div", {class: "preview"}, matches, changes.map((pair) => change(pair.map(parseExtendedJson))))};
+    },
     submit: async (values) => {
-      if (!previewed) return showPreview(values);
-      try {
-        const {matched, modified} = await callApi("updateMany", {...selected, ...values});
-        toast(`Changed ${modified === matched ? "" : `${modified} of `}${plural(matched, "document")}.`);
-      } finally {
-        view.refresh(); // a failed update may be partly applied
-      }
-      return undefined;
+      const {matched, modified} = await applyChange("updateMany", {...selected, ...values});
+      toast(`Changed ${modified === matched ? "" : `${modified} of `}${plural(matched, "document")}.`);
+      view.refresh();
     },
   });
-  form.addEventListener("input", () => {
-    previewed = false;
-    form.elements.confirm.textContent = "Preview";
-    replace(preview);
-  });
-
-  async function showPreview(values) {
-    const {count, changes} = await callApi("previewUpdate", {...selected, ...values});
-    if (Object.entries(values).some(([name, text]) => form.elements[name].value !== text)) return false;
-    previewed = true;
-    form.elements.confirm.textContent = `Update ${plural(count, "document")}`;
-    replace(preview, h("p", {class: "detected"}, `The filter matches ${plural(count, "document")}.`, count > changes.length && ` These are the first ${changes.length}.`),
-      changes.map((pair) => change(pair.map(parseExtendedJson))));
-    return false;
-  }
 }
 
 export function deleteMany(view) {
@@ -81,7 +61,7 @@ export function deleteMany(view) {
       return [`This deletes ${plural(count, "document")}.`, filterText(selected), count > 0 && documentTable(documents.map(parseExtendedJson))];
     },
     submit: async () => {
-      toast(`Deleted ${plural((await callApi("deleteMany", selected)).deleted, "document")}.`);
+      toast(`Deleted ${plural((await applyChange("deleteMany", selected)).deleted, "document")}.`);
       view.refresh();
     },
   });

@@ -1,8 +1,8 @@
 // The tab that shows and edits a collection's validator or a view's pipeline.
 
-import {callApi, session} from "../api.js";
+import {applyChange, callApi, session} from "../api.js";
 import {codeField, codeText, pipelineKinds} from "../code_input.js";
-import {editButton, openDialog, toast} from "../controls.js";
+import {editButton, ifConsequences, ofQuery, openDialog, toast} from "../controls.js";
 import {documentTable} from "../document_table.js";
 import {choice, empty, errorText, h, input, replace} from "../dom.js";
 import {parseExtendedJson} from "../extended_json.js";
@@ -54,7 +54,7 @@ function editValidator(view, {validator, level, action}) {
         h("button", {type: "button", onclick: check}, "Check documents")), result,
     ],
     submit: async (values) => {
-      await callApi("setValidator", {...view.target, ...values});
+      await applyChange("setValidator", {...view.target, ...values});
       toast("Saved the validator.");
       view.refresh();
     },
@@ -67,8 +67,9 @@ function editView(view, {viewOn, pipeline}) {
   openDialog({
     title: `Definition of ${view.namespace}`, action: "Save",
     content: [input("Source collection", "viewOn", {value: viewOn, required: true}), pipelineField(view, pipeline)],
+    preview: () => ifConsequences("setView", view.target, "Save anyway"),
     submit: async (values) => {
-      await callApi("setView", {...view.target, ...values});
+      await applyChange("setView", {...view.target, ...values});
       toast("Saved the view.");
       view.refresh();
     },
@@ -77,13 +78,13 @@ function editView(view, {viewOn, pipeline}) {
 
 export function saveViewButton(view) {
   const {db, collection: viewOn, pipeline, collation} = view.query();
-  return session.mayEdit && editButton("Save as view", () => openDialog({
+  return session.mayEdit && ofQuery(editButton("Save as view", () => openDialog({
     title: `Create a view of ${view.namespace}`, action: "Create view",
     content: [input("Name", "collection", {required: true}), pipelineField(view, pipeline)],
     submit: async (values) => {
-      await callApi("createView", {db, viewOn, collation, ...values});
+      await applyChange("createView", {db, viewOn, collation, ...values});
       toast(`Created the view ${values.collection}.`);
       location.hash = link({db, collection: values.collection});
     },
-  }));
+  })));
 }

@@ -1,7 +1,7 @@
 // The Files tab of a GridFS bucket.
 
-import {callApi, fetchFile, session, UPLOAD_BYTES_MAX, uploadFile} from "../api.js";
-import {confirmDestruction, editButton, openDialog, saveFile, toast} from "../controls.js";
+import {applyChange, callApi, changing, fetchFile, session, UPLOAD_BYTES_MAX, uploadFile} from "../api.js";
+import {confirmDestruction, consequences, editButton, openDialog, saveFile, toast} from "../controls.js";
 import {h, input, table} from "../dom.js";
 import {bytes, full, moment, plural} from "../format.js";
 import {link} from "../routes.js";
@@ -12,6 +12,7 @@ export function bucketOf(collection, names) {
   return bucket && names.includes(`${bucket}.chunks`) ? bucket : null;
 }
 
+const fileNames = (files) => [...files].map((file) => file.name).join(", ");
 const bucketPlace = ({db, collection}) => ({db, bucket: collection.replace(/\.files$/, "")});
 
 export async function filesTab(view, signal) {
@@ -42,12 +43,19 @@ export function uploadButton(db, bucket, done) {
     openDialog({
       title: `Upload files to ${db}`, action: "Upload", content: [chooser, input("GridFS bucket", "bucket", {value: bucket, required: true})],
       submit: async (values) => {
+        const large = [...chooser.files].find((file) => file.size > UPLOAD_BYTES_MAX);
+        if (large) throw new Error(`${large.name} is larger than 256 MiB. Use mongofiles.`);
         for (const file of [...chooser.files].filter((item) => !stored.has(item))) {
-          if (file.size > UPLOAD_BYTES_MAX) throw new Error(`${file.name} is larger than 256 MiB. Use mongofiles.`);
-          await uploadFile("uploadFile", file, {db, ...values, type: file.type});
+          try {
+            await changing(uploadFile("uploadFile", file, {db, ...values, type: file.type}));
+          } catch (error) {
+            if (stored.size) window.dispatchEvent(new Event("stale"));
+            error.message = `${file.name}: ${error.message}${stored.size ? ` (Already uploaded: ${fileNames(stored)}.)` : ""}`;
+            throw error;
+          }
           stored.add(file);
         }
-        toast(`Uploaded ${[...stored].map((file) => file.name).join(", ")}.`);
+        toast(`Uploaded ${fileNames(stored)}.`);
         done(values.bucket);
       },
     });
@@ -66,7 +74,7 @@ function remove(view, where, file) {
   confirmDestruction({
     title: `Delete ${file.name}?`, action: "Delete file", describe: () => `This deletes 1 file of ${bytes(file.bytes)}.`,
     submit: async () => {
-      await callApi("deleteFile", {...where, key: file.key});
+      await applyChange("deleteFile", {...where, key: file.key});
       toast(`Deleted ${file.name}.`);
       view.refresh();
     },
@@ -77,9 +85,9 @@ export function dropBucket({target}) {
   const {db, bucket} = bucketPlace(target);
   confirmDestruction({
     title: `Drop the bucket ${db}.${bucket}?`, action: "Drop bucket",
-    describe: async () => `This deletes ${plural((await callApi("files", {db, bucket})).count, "file")}.`,
+    describe: async () => [`This deletes ${plural((await callApi("files", {db, bucket})).count, "file")}.`, await consequences("dropCollection", target)],
     submit: async () => {
-      for (const part of ["files", "chunks"]) await callApi("dropCollection", {db, collection: `${bucket}.${part}`});
+      await applyChange("dropBucket", {db, bucket});
       toast(`Dropped the bucket ${bucket}.`);
       location.hash = link({db});
     },

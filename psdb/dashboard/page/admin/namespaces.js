@@ -1,9 +1,9 @@
 // The pages of all databases and of one, and the dialogs that create, rename and drop.
 
-import {callApi, session} from "../api.js";
+import {applyChange, callApi, session} from "../api.js";
 import {codeField} from "../code_input.js";
-import {confirmDestruction, editButton, openDialog, toast} from "../controls.js";
-import {h, input, table} from "../dom.js";
+import {confirmDestruction, consequences, editButton, openDialog, toast} from "../controls.js";
+import {gapNotices, h, input, table, whenComplete} from "../dom.js";
 import {bytes, full, plural} from "../format.js";
 import {link} from "../routes.js";
 import {bucketOf, dropBucket, uploadButton} from "./files.js";
@@ -14,13 +14,14 @@ export const KINDS = {capped: "capped collection", timeseries: "time series"};
 const sum = (rows, name) => rows.reduce((total, row) => total + (row[name] || 0), 0);
 const number = (label, text) => h("td", {class: "n", "data-label": label}, text);
 
-export function databasesPage(databases) {
+export function databasesPage(databases, gaps) {
   // Until the first checkpoint the data is only in the journal, and the size on disk is 0.
-  const rows = databases.map(({name, collections, bytes: size}) => h("tr", {},
-    h("td", {class: "path"}, h("a", {href: link({db: name})}, name)), number("collections", full(collections.length)), number("on disk", bytes(size || null))));
+  const rows = databases.map(({name, collections, bytes: size, gap}) => h("tr", {},
+    h("td", {class: "path"}, h("a", {href: link({db: name})}, name)), number("collections", gap ? "unknown" : full(collections.length)), number("on disk", bytes(size || null))));
   return [
     h("div", {class: "heading"}, h("h1", {}, "Databases"), session.mayEdit && editButton("Create database", () => createCollection(""))),
-    h("div", {class: "card listing stacked"}, table(["Name", "Collections", "On disk"], rows, "No databases.")),
+    gapNotices(gaps),
+    h("div", {class: "card listing stacked"}, table(["Name", "Collections", "On disk"], rows, whenComplete(gaps, "No databases."))),
   ];
 }
 
@@ -32,13 +33,15 @@ export async function databasePage(db) {
     h("td", {}, bucketOf(name, names) ? "GridFS files" : KINDS[kind] || kind),
     kind === "view" ? [1, 2, 3, 4].map(() => h("td", {class: "n"})) : [number("documents", full(count)), number("data", bytes(size)),
       number("indexes", full(nindexes)), number("index size", bytes(totalIndexSize))]));
-  const facts = [plural(collections.length, "collection"), plural(sum(collections, "count"), "document"), `${bytes(sum(collections, "size"))} of data`];
+  const gaps = collections.filter(({gap}) => gap).map(({name, gap}) => `The size of ${name}: ${gap}`);
+  const facts = [plural(collections.length, "collection"), ...(gaps.length ? [] : [plural(sum(collections, "count"), "document"), `${bytes(sum(collections, "size"))} of data`])];
   return [
     h("div", {class: "heading"}, h("h1", {}, db), session.mayEdit && h("div", {class: "buttons"},
       editButton("Create collection", () => createCollection(db)),
       uploadButton(db, "fs", (bucket) => { location.hash = link({db, collection: `${bucket}.files`}, "files"); }),
       !SYSTEM_DATABASES.has(db) && editButton("Drop database", () => dropDatabase(db), {class: "danger"}))),
     h("div", {class: "summary"}, h("p", {}, facts.map((text) => h("span", {}, text)))),
+    gapNotices(gaps),
     h("div", {class: "card listing stacked"}, table(["Name", "Kind", "Documents", "Data", "Indexes", "Index size"], rows, "No collections. Create one, or drop a file here to import it.")),
   ];
 }
@@ -52,7 +55,7 @@ function createCollection(db) {
     ],
     submit: async (values) => {
       const target = {db, ...values};
-      await callApi("createCollection", target);
+      await applyChange("createCollection", target);
       toast(`Created ${target.db}.${target.collection}.`);
       location.hash = link(target);
     },
@@ -65,10 +68,10 @@ function dropDatabase(db) {
     describe: async () => {
       const {collections} = await callApi("database", {db});
       const isKnown = collections.every(({kind, count}) => kind === "view" || count !== undefined);
-      return `This deletes ${plural(collections.length, "collection")} with ${isKnown ? "" : "at least "}${plural(sum(collections, "count"), "document")}.`;
+      return `This deletes ${plural(collections.length, "collection")} with ${isKnown ? plural(sum(collections, "count"), "document") : "an unknown number of documents"}.`;
     },
     submit: async () => {
-      await callApi("dropDatabase", {db});
+      await applyChange("dropDatabase", {db});
       toast(`Dropped the database ${db}.`);
       location.hash = link({});
     },
@@ -88,8 +91,9 @@ export function collectionActions(view) {
 function renameCollection({target, namespace}) {
   openDialog({
     title: `Rename ${namespace}`, action: "Rename", content: input("New name", "name", {value: target.collection, required: true}),
+    previewsAtOnce: true, preview: async () => ({content: await consequences("renameCollection", target)}),
     submit: async ({name}) => {
-      await callApi("renameCollection", {...target, name});
+      await applyChange("renameCollection", {...target, name});
       toast(`Renamed ${target.collection} to ${name}.`);
       location.hash = link({db: target.db, collection: name});
     },
@@ -99,10 +103,11 @@ function renameCollection({target, namespace}) {
 function dropCollection({target, namespace, isView}) {
   confirmDestruction({
     title: `Drop ${namespace}?`, action: isView ? "Drop view" : "Drop collection",
-    describe: async () => (isView ? "This deletes the view, but none of the documents that it shows."
-      : `This deletes ${plural((await callApi("count", target)).count, "document")} and all indexes.`),
+    describe: async () => [
+      isView ? "This deletes the view, but none of the documents that it shows." : `This deletes ${plural((await callApi("count", target)).count, "document")} and all indexes.`,
+      await consequences("dropCollection", target)],
     submit: async () => {
-      await callApi("dropCollection", target);
+      await applyChange("dropCollection", target);
       toast(`Dropped ${namespace}.`);
       location.hash = link({db: target.db});
     },

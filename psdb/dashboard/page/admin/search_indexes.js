@@ -1,9 +1,9 @@
 // The search indexes on the Indexes tab.
 
-import {callApi, session} from "../api.js";
+import {applyChange, callApi, session} from "../api.js";
 import {codeField, setText} from "../code_input.js";
 import {confirmDestruction, editButton, openDialog, toast} from "../controls.js";
-import {choice, empty, h, input, table} from "../dom.js";
+import {choice, gapNotices, h, input, table} from "../dom.js";
 
 const TYPES = [["search", "Full-text search"], ["vectorSearch", "Vector search"]];
 const EXAMPLES = {
@@ -14,7 +14,7 @@ const BUILD_POLL_MS = 1000;
 
 export async function searchIndexes(view, signal) {
   const {indexes, unavailable} = await callApi("searchIndexes", view.target, signal);
-  if (unavailable) return empty(`Search indexes are not listed: ${unavailable}`);
+  if (unavailable) return h("div", {}, gapNotices([`Search indexes are not listed: ${unavailable}`]));
   const rows = indexes.map((index) => h("tr", {},
     h("td", {class: "path"}, index.name), h("td", {}, index.type),
     h("td", {}, h("span", {class: "badge"}, index.status), index.message && h("small", {}, ` ${index.message}`)),
@@ -35,7 +35,7 @@ export function createSearchIndex(view) {
     title: `Create a search index on ${view.namespace}`, action: "Create search index",
     content: [h("div", {class: "fields"}, input("Name", "name", {value: "default", required: true}), choice("Type", "type", TYPES)), definitionField(view, EXAMPLES.search)],
     submit: async (values) => {
-      await callApi("createSearchIndex", {...view.target, ...values});
+      await applyChange("createSearchIndex", {...view.target, ...values});
       toast(`Created the search index ${values.name}.`);
       view.refresh();
     },
@@ -48,7 +48,7 @@ function edit(view, {name, definition}) {
   openDialog({
     title: `Search index ${name}`, action: "Save", content: definitionField(view, definition),
     submit: async (values) => {
-      await callApi("updateSearchIndex", {...view.target, name, ...values});
+      await applyChange("updateSearchIndex", {...view.target, name, ...values});
       toast(`Saved the search index ${name}.`);
       view.refresh();
     },
@@ -59,7 +59,7 @@ function drop(view, {name}) {
   confirmDestruction({
     title: `Drop the search index ${name}?`, action: "Drop index", describe: () => "Searches that use this index will find nothing.",
     submit: async () => {
-      await callApi("dropSearchIndex", {...view.target, name});
+      await applyChange("dropSearchIndex", {...view.target, name});
       toast(`Dropped the search index ${name}.`);
       view.refresh();
     },

@@ -1,0 +1,145 @@
+"""The API call that names what else a change affects, for its confirmation."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final, TypeVar
+
+from psdb.dashboard.admin.accounts import list_accounts, read_if_authorized, roles_in
+from psdb.dashboard.admin.namespaces import sources_of
+from psdb.dashboard.data.queries import database_of, required_text
+from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.sessions import Session, connection_status
+from psdb.tools.transfer.errors import listing
+from psdb_base.documents.values import Document
+
+T = TypeVar("T")
+
+_NAMES_MAX: Final = 20
+_LOCKOUT: Final = "You will no longer be able to manage users, or to undo this."
+
+
+def describe(session: Session, request: Document) -> Document:
+    """Return sentences on what depends on the subject of the edit call named in `change`."""
+    find = _FINDERS.get(str(request.get("change")))
+    if find is None:
+        raise BadRequestError(f"change: expected one of {', '.join(_FINDERS)}")
+    return {"consequences": find(session, request)}
+
+
+def _dependents(subject: T, uses: Mapping[T, set[T]]) -> set[T]:
+    """Return everything that uses a subject, directly or not."""
+    found = {subject}
+    while more := {one for one, used in uses.items() if used & found} - found:
+        found |= more
+    return found - {subject}
+
+
+def _named(noun: str, names: Iterable[str]) -> str:
+    names = sorted(names)
+    counted = f"{len(names)} {noun}{'s' * (len(names) != 1)}"
+    return f"{counted} ({listing(names, _NAMES_MAX)})" if names else counted
+
+
+def _dropped_collection(session: Session, request: Document) -> list[str]:
+    return _views(session, request, "will lose these documents")
+
+
+def _renamed_collection(session: Session, request: Document) -> list[str]:
+    return _views(session, request, "will still read the old name, and find nothing there")
+
+
+def _changed_view(session: Session, request: Document) -> list[str]:
+    return _views(session, request, "will change with it")
+
+
+def _views(session: Session, request: Document, effect: str) -> list[str]:
+    database = database_of(session, request)
+    if read_if_authorized(database, {"listCollections": 1, "nameOnly": True}, "cursor") is None:
+        return ["It is unknown whether views read it, because this user may not list them."]
+    views = database.list_collections(filter={"type": "view"})
+    uses = {one["name"]: sources_of(one["options"], database.name) for one in views}
+    names = _dependents(required_text(request, "collection"), uses)
+    return [f"It is read by {_named('view', names)}, which {effect}."] if names else []
+
+
+def _role_holders(session: Session, request: Document) -> list[str]:
+    accounts, role = list_accounts(session, request), _key(request, "name")
+    is_dropped = request["change"] == "dropRole"
+    uses = {_key(one, "name"): set(map(_key, one["roles"])) for one in accounts["roles"]}
+    heirs = _dependents(role, uses)
+    affected = heirs | {role}
+    users = [one for one in accounts["users"] if affected & set(map(_key, one["roles"]))]
+    verb = "revokes the role from" if is_dropped else "changes the privileges of"
+    lines = [f"This {verb} {_named('user', (_key(one, 'name') for one in users))}."]
+    if heirs:
+        lines.append(f"It is inherited by {_named('role', heirs)}.")
+    if any(accounts["gaps"].values()):
+        lines.append("It is unknown whether users or roles that you may not list have it too.")
+    own = _granted_roles(session)
+    if affected & set(map(_key, own)):
+        lines.append("You have this role yourself.")
+        others = [one for one in own if _key(one) not in affected]
+        if is_dropped and _loses_administration(session, others):
+            lines.append(_LOCKOUT)
+    return lines
+
+
+def _own_roles(session: Session, request: Document) -> list[str]:
+    revoked = roles_in(request, "revoke")
+    if not (revoked and _is_own(session, request)):
+        return []
+    kept = [one for one in _granted_roles(session) if one not in revoked]
+    kept += roles_in(request, "grant")
+    lines = [f"You are revoking {_named('role', map(_key, revoked))} from yourself."]
+    return lines + [_LOCKOUT] * _loses_administration(session, kept)
+
+
+def _own_account(session: Session, request: Document) -> list[str]:
+    return ["You are logged in as this user, so your session ends."] * _is_own(session, request)
+
+
+def _granted_roles(session: Session) -> list[Document]:
+    """Return the roles of the session's user, without those that they inherit."""
+    if not session.user:
+        return []
+    users = session.monitor.client[session.source].command("usersInfo", session.user)["users"]
+    return [role for user in users for role in user["roles"]]
+
+
+def _is_own(session: Session, request: Document) -> bool:
+    return (request.get("name"), request.get("db")) == (session.user, session.source)
+
+
+def _loses_administration(session: Session, kept: list[Document]) -> bool:
+    """Return whether the user may grant roles now, but could not with only the roles in `kept`."""
+    client = session.monitor.client
+    now = connection_status(client, privileges=True)["authenticatedUserPrivileges"]
+    query = {"rolesInfo": kept, "showPrivileges": True}
+    roles = (kept and read_if_authorized(client.admin, query, "roles")) or []
+    then = [privilege for role in roles for privilege in role["inheritedPrivileges"]]
+    return bool(_granting(now)) and not _granting(then) & {"", "admin", session.source}
+
+
+def _granting(privileges: list[Document]) -> set[str]:
+    """Return the databases in which privileges allow granting roles. "" stands for all."""
+    return {
+        one["resource"].get("db", "")
+        for one in privileges
+        if {"anyAction", "grantRole"} & set(one["actions"])
+    }
+
+
+def _key(account: Document, field: str = "role") -> str:
+    return f"{account[field]}@{account['db']}"
+
+
+_FINDERS: Final = {
+    "dropCollection": _dropped_collection,
+    "dropRole": _role_holders,
+    "dropUser": _own_account,
+    "renameCollection": _renamed_collection,
+    "setView": _changed_view,
+    "updateRole": _role_holders,
+    "updateUser": _own_roles,
+}

@@ -1,0 +1,49 @@
+"""Reads for a page that draws on several shards, of which some may be down.
+
+A command that needs such a shard waits for it. The parts of a page are therefore read side by side,
+each with a short time limit, and a part that fails is reported in place of its value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Final, TypeVar
+
+import pymongo
+from pymongo import MongoClient
+from pymongo.errors import PyMongoError
+
+from psdb.dashboard.errors import describe_failure
+from psdb.dashboard.sessions import connection_status
+from psdb.tools import topology
+from psdb_base.documents.values import Document
+
+T = TypeVar("T")
+
+PART_SECONDS: Final = 3.0
+_THREADS: Final = 16
+
+
+def read_part(read: Callable[[], Document]) -> Document:
+    """Return the result of `read`, or a document whose `gap` says why there is none."""
+    try:
+        with pymongo.timeout(PART_SECONDS):
+            return read()
+    except PyMongoError as error:
+        return {"gap": describe_failure(error)}
+
+
+def read_parts(read: Callable[[T], Document], items: Iterable[T]) -> list[Document]:
+    with ThreadPoolExecutor(_THREADS) as pool:
+        return list(pool.map(lambda item: read_part(lambda: read(item)), items))
+
+
+def known_databases(client: MongoClient[Document]) -> set[str]:
+    """Return the databases that the catalog or the user's privileges name. It asks no shard."""
+    privileges = connection_status(client, privileges=True).get("authenticatedUserPrivileges", ())
+    names = {one["resource"].get("db") for one in privileges}
+    with suppress(PyMongoError), pymongo.timeout(PART_SECONDS):
+        names |= {row["_id"] for row in topology.config_database(client)["databases"].find()}
+    return {name for name in names if name} - {"local"}
