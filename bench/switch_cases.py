@@ -168,6 +168,11 @@ CASES = {
         on="many",
     ),
     "fastPath": Case("Find by `_id`", lambda db: db.large.find_one(7)),
+    "gatheredCalls": pipeline(
+        "`$function` for each document",
+        {"$project": {"v": {"$function": {"body": "v => v + 1", "args": ["$v"], "lang": "js"}}}},
+        on="small",
+    ),
     "gatheredColumns": pipeline("First of each group in a third of an index", A_THIRD, FIRST),
     "oplogShortcuts": Case(
         "Insert 200 documents, and read the time of the last oplog entry", _insert_and_read_oplog

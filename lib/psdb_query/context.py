@@ -69,9 +69,11 @@ class ScriptEngine(Protocol):
         used: Whether something compiled in this context calls scripts, and must therefore be
             evaluated off the event loop.
         may_be_slow: Whether it calls scripts or loops over arrays.
+        draws_numbers: Whether it draws random numbers, so that no evaluation may be repeated.
     """
 
     used: bool
+    draws_numbers: bool
     may_be_slow: bool
 
     def compile_where(self, source: str) -> Callable[[Any, Env], bool]:

@@ -28,6 +28,8 @@ def _compile_rand(spec: Any, ctx: CompileContext) -> Expr:
     random = ctx.random
     if random is None:
         raise MongoError(3040500, "$rand not allowed inside collection validators")
+    if ctx.javascript is not None:
+        ctx.javascript.draws_numbers = True
     return Expr(lambda _doc, _env: random())
 
 

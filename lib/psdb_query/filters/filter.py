@@ -110,6 +110,8 @@ class Filter:
         """Set the attributes that depend on costly conditions, the guard, `$near` and `$text`."""
         self.dependencies = Dependencies.of(map(_names_read, nodes))
         self._ctx.report(self.dependencies.names)
+        if self.dependencies.is_random and self._ctx.javascript is not None:
+            self._ctx.javascript.draws_numbers = True
         self.is_costly = any(map(is_costly, paced(nodes)))
         self.is_scripted = self._ctx.javascript is not None and (
             self.is_costly or any(map(_is_scripted, paced(nodes)))
@@ -195,7 +197,7 @@ class Filter:
 
         It also lacks the conditions that can fail and follow a script, which may protect them.
         """
-        leading = takewhile(lambda n: not any(map(_is_scripted, walk(n))), conjuncts(self.tree))
+        leading = takewhile(lambda node: not _is_deferred(node), conjuncts(self.tree))
         plain = tuple(_plain_parts(self.tree, env, set(map(id, leading))))
         return Filter(self.spec, plain[0] if len(plain) == 1 else tree.And(plain), self._ctx)
 
@@ -336,6 +338,11 @@ def _is_scripted(node: tree.Node) -> bool:
     return is_costly(node)
 
 
+def _is_deferred(root: tree.Node) -> bool:
+    """Return whether only the full filter may test it. A random condition must be tested once."""
+    return any(_is_scripted(node) or RANDOM in _names_read(node) for node in walk(root))
+
+
 _MATCHABLE_TYPES: Final = (2, 11, 14)
 """The type codes of the values that a regular expression can match: string, regex and symbol."""
 
@@ -345,13 +352,14 @@ def _plain_parts(node: tree.Node, env: Env, leading: set[int]) -> Iterator[tree.
 
     `leading` has the identities of the conditions that precede every script. They stay whole.
     """
-    if id(node) in leading or not (any(map(_is_scripted, walk(node))) or can_fail(node, env)):
+    if id(node) in leading or not (_is_deferred(node) or can_fail(node, env)):
         yield node
     elif isinstance(node, tree.And):
         for child in paced(node.children):
             yield from _plain_parts(child, env, leading)
     elif isinstance(node, tree.ExprNode):
-        yield from (each.node for each in required_conditions(node) if not each.can_fail(env))
+        safe = (each.node for each in required_conditions(node) if not each.can_fail(env))
+        yield from (part for part in safe if RANDOM not in _names_read(part))
     elif isinstance(node, tree.Regex):
         yield tree.Type(node.path, _MATCHABLE_TYPES)
     elif isinstance(node, tree.In):

@@ -68,6 +68,7 @@ class Scripts:
     Attributes:
         used: A script has been compiled, so evaluation should go through `run`.
         may_be_slow: A script or a loop over an array has been compiled.
+        draws_numbers: `$rand` or `$sampleRate` has been compiled.
         read_stored: Returns the documents of `system.js`.
     """
 
@@ -82,7 +83,8 @@ class Scripts:
         self._slot: ScriptSlot | None = None
         self._replayed: list[tuple[_Call, Any]] = []
         self._defers = False
-        self.used = self.may_be_slow = False
+        self._may_gather: Callable[[], bool] = lambda: True
+        self.used = self.may_be_slow = self.draws_numbers = False
 
     def load_stored(self, documents: list[Document]) -> None:
         """Define a global variable for each document of `system.js`."""
@@ -132,9 +134,10 @@ class Scripts:
         """Return `list(map(evaluate, items))`, with few requests to the script process.
 
         An evaluation is abandoned at its first call without an answer, and is repeated when the
-        calls of all evaluations have been answered. It must therefore have no side effects.
+        calls of all evaluations have been answered. It must therefore have no side effects, and no
+        random numbers: drawing again after only one of the outcomes would favor the other.
         """
-        if len(items) > 1:
+        if len(items) > 1 and not self.draws_numbers and self._may_gather():
             try:
                 return self._each_in_rounds(evaluate, items)
             except MongoError as error:
@@ -187,7 +190,7 @@ class Scripts:
         call = kind, source, orjson.dumps(invocation)
         if self._replayed:
             earlier, answer = self._replayed.pop()
-            if earlier == call:  # `$rand` can make it differ
+            if earlier == call:  # `$currentDate` can make it differ
                 return answer
         elif self._defers:
             raise _DeferredError(*call)
@@ -218,6 +221,7 @@ class Scripts:
         host = self._open()
         slot = await host.acquire()
         self._slot = slot
+        self._may_gather = partial(op.optimizations.attempts, "gatheredCalls")
         op.off_loop = True
         context = copy_context()
         context.run(CHECK.set, op.on_steps)

@@ -387,3 +387,40 @@ def test_map_receives_every_field_that_it_can_read(things: Any, body: str, total
     functions = {"map": f"function() {{ {body} }}", "reduce": "(k, v) => Array.sum(v)"}
     reply = things.database.command("mapReduce", "things", out={"inline": 1}, **functions)
     assert reply["results"] == [{"_id": 0, "value": total}]
+
+
+def _counts_of(things: Any, expression: Any) -> list[int]:
+    """Count the documents for which an expression is 1, in each place that can evaluate it."""
+    total = {"$group": {"_id": None, "n": {"$sum": "$v"}}}
+    pipelines = [
+        [{"$project": {"v": expression}}, total],
+        [{"$replaceWith": {"v": expression}}, total],
+        [{"$group": {"_id": None, "n": {"$sum": expression}}}],
+        [{"$limit": 600}, {"$match": {"$expr": expression}}, {"$count": "n"}],
+    ]
+    counts = [things.aggregate(pipeline).next()["n"] for pipeline in pipelines]
+    return [*counts, len(list(things.find({"$expr": expression})))]
+
+
+def test_a_random_choice_of_a_script_keeps_its_probability(things: Any) -> None:
+    sometimes = {"$cond": [{"$lt": [{"$rand": {}}, 0.5]}, function("a => 1", "$a"), 0]}
+    halves = {"$sampleRate": 0.5}, {"$expr": {"$lt": [{"$rand": {}}, 0.5]}}
+    slow = {"$where": "true"}, {"$or": [{"$expr": {"$size": {"$range": ["$a", 20]}}}]}
+    sampled = [len(list(things.find(half | other))) for half in halves for other in slow]
+    # The standard deviation is 12, and a second draw would give at most 150.
+    assert all(220 < count < 380 for count in (*_counts_of(things, sometimes), *sampled))
+
+
+def test_gathered_calls_change_no_answer(member_db: Db) -> None:
+    things, admin = member_db.things, member_db.client.admin
+    things.insert_many([{"_id": n, "a": n % 10} for n in range(600)])
+    is_odd = function("a => a % 2", "$a")
+    nested = {"$cond": [is_odd, function("a => a > 4 ? 1 : 0", "$a"), 0]}
+    before = admin.command("serverStatus")["load"]["optimizations"]["gatheredCalls"]
+    assert _counts_of(things, nested) == [180] * 5
+    assert admin.command("serverStatus")["load"]["optimizations"]["gatheredCalls"] > before
+    admin.command("setParameter", 1, disabledOptimizations=["gatheredCalls"])
+    try:
+        assert _counts_of(things, nested) == [180] * 5
+    finally:
+        admin.command("setParameter", 1, disabledOptimizations=[])
