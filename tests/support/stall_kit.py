@@ -14,7 +14,7 @@ from psdb_base.encoding.bson_codec import decode, encode
 from psdb_server.node import Node
 from psdb_wire.channel import LocalChannel
 from psdb_wire.frames import build_op_msg, parse
-from psdb_world.ports import World
+from psdb_world.ports import ScriptHost, World
 from support.simdisk import SimDisk
 from support.store_kit import run
 from support.work import LoopWork
@@ -82,9 +82,18 @@ def _succeeded(reply: Doc) -> Doc:
     return reply
 
 
-def on_deployment(scenario: Callable[[Deployment], Awaitable[T]], shards: int = 1) -> T:
+def _no_host() -> ScriptHost:
+    raise AssertionError("a simulated server cannot run JavaScript")
+
+
+def on_deployment(
+    scenario: Callable[[Deployment], Awaitable[T]], shards: int = 1, *, scripting: bool = False
+) -> T:
+    """With `scripting`, slow filters are applied after their plans, as on a default server."""
+
     async def main(world: World) -> T:
-        cluster = LocalCluster(replace(world, secrets=bytes), {}, "/data", shards)
+        world = replace(world, secrets=bytes, scripts=_no_host if scripting else world.scripts)
+        cluster = LocalCluster(world, {}, "/data", shards)
         await cluster.start()
         try:
             return await scenario(Deployment(cluster))

@@ -8,7 +8,7 @@ shape without any of these steps.
 """
 
 from psdb_shardsvr.planning.execution import Execution
-from psdb_shardsvr.planning.javascript import AnyExecution, next_records
+from psdb_shardsvr.planning.javascript import AnyExecution, ScriptedExecution, next_records
 from psdb_shardsvr.planning.plan import Plan
 from psdb_shardsvr.planning.planner import fast_count_plan, plan_query
 from psdb_shardsvr.planning.query import Query
@@ -20,6 +20,7 @@ __all__ = [
     "Execution",
     "Plan",
     "Query",
+    "ScriptedExecution",
     "SortOverflowError",
     "bypass_plan_cache",
     "fast_count_plan",

@@ -3,7 +3,7 @@
 The query is planned without those conditions, and the full filter is then applied to batches of the
 plan's results. JavaScript runs on a script thread, and any other filter pauses. Documents are
 immutable, but a record can be replaced while a batch is being filtered. Where `Execution.refreshed`
-substitutes the new version, that is filtered again, so each returned record has passed the filter.
+substitutes the new version, that is filtered again if it differs in a field that the filter reads.
 It is then returned even if it has changed once more, or a frequent writer could starve the query.
 """
 
@@ -13,7 +13,8 @@ from functools import partial
 from itertools import compress
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from psdb_base.documents.values import Document
+from psdb_base.documents.order import identical
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.context import Env
@@ -92,7 +93,7 @@ class ScriptedExecution:
                 self._min_batch_size = 1 if kept else min(BATCH_SIZE_MAX, doubled)
         wanted = self._skip + (count if self._remaining is None else min(count, self._remaining))
         taken, self._accepted = self._accepted[:wanted], self._accepted[wanted:]
-        matches = await self._refreshed(op, taken)
+        matches = await self._passing(op, taken, list(map(self._inner.refreshed, taken)))
         results, self._skip = matches[self._skip :], max(0, self._skip - len(matches))
         if self._remaining is not None:
             self._remaining -= len(results)
@@ -122,13 +123,27 @@ class ScriptedExecution:
                 key_values(document, paths)  # raises the errors that the sort deferred
         return list(compress(records, verdicts))
 
-    async def _refreshed(self, op: Operation, accepted: list[Record]) -> list[Record]:
-        """Return the latest versions of accepted records, as far as those pass the filter."""
-        latest = list(filter(None, map(self._inner.refreshed, accepted)))
-        passed = set(accepted)
-        if changed := [record for record in latest if record not in passed]:
-            passed.update(await self._select(op, changed))
-        return [record for record in latest if record in passed]
+    async def rechecked(self, op: Operation, returned: list[Record]) -> list[Record]:
+        """Return the latest versions of records that still match. Unlike `matches`, this waits."""
+        latest = (self.query.state.get(record.rid) for record in returned)
+        candidates = [new if new and self._inner.matches(new) else None for new in latest]
+        return await self._passing(op, returned, candidates)
+
+    async def _passing(
+        self, op: Operation, accepted: list[Record], latest: list[Record | None]
+    ) -> list[Record]:
+        """Return those of the latest versions of accepted records that pass the filter."""
+        pairs = [(old, new) for old, new in zip(accepted, latest, strict=True) if new is not None]
+        changed = [new for old, new in pairs if new is not old and self._reads_change(old, new)]
+        failed = set(changed).difference(changed and await self._select(op, changed))
+        return [new for _, new in pairs if new not in failed]
+
+    def _reads_change(self, old: Record, new: Record) -> bool:
+        """Return whether two versions may differ in a field that the filter reads."""
+        names, before, after = self.query.filter.fields, old.document(), new.document()
+        return "" in names or not all(
+            identical(before.get(name, MISSING), after.get(name, MISSING)) for name in names
+        )
 
     def matches(self, record: Record) -> bool:
         """Return whether a modified record still matches, without leaving the event loop."""

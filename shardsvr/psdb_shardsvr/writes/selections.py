@@ -18,7 +18,7 @@ from psdb_shardsvr.catalog.collections import (
     dropped,
     not_on_view,
 )
-from psdb_shardsvr.planning import AnyExecution, Plan, next_records
+from psdb_shardsvr.planning import AnyExecution, Plan, ScriptedExecution, next_records
 from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.source import ReadSource
@@ -60,10 +60,11 @@ def _still_matching(
 def _is_as_good(execution: AnyExecution, statement: Statement, old: Record, new: Record) -> bool:
     """Return whether a newer version of a first match is certain to be the first match too.
 
-    Searching again instead could starve a write to a document that changes all the time.
+    Searching again instead could starve a write to a document that changes all the time. That
+    is the lesser harm for a script, which would block the event loop and fail if it were slow.
     """
     sorter, chosen = statement.sorter, statement.filter
-    if chosen.near or not execution.matches(new):
+    if chosen.near or chosen.dependencies.calls_scripts or not execution.matches(new):
         return False
     if sorter is None:
         return True
@@ -116,6 +117,7 @@ class DocumentSelector:
                 return
             execution = await _planned(state, statement)
             op.ran(execution)
+            calls_scripts = statement.filter.dependencies.calls_scripts
             records: list[Record] = []
             while records or not execution.done:
                 if not records:
@@ -123,6 +125,9 @@ class DocumentSelector:
                     if statement.update is not None:  # the scan can meet a new version again
                         records = [record for record in records if record.rid not in seen]
                         seen.update([record.rid for record in records])
+                    done = len(records)
+                elif not done and calls_scripts and isinstance(execution, ScriptedExecution):
+                    records = await execution.rechecked(op, records)
                     done = len(records)
                 await self.resume(request, collection, statement)
                 if not done:  # the previous attempt has met a newer version or a write intent

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -424,3 +425,17 @@ def test_gathered_calls_change_no_answer(member_db: Db) -> None:
         assert _counts_of(things, nested) == [180] * 5
     finally:
         admin.command("setParameter", 1, disabledOptimizations=[])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("multi", [False, True])
+def test_a_write_repeats_a_slow_script_while_its_document_changes(db: Db, multi: bool) -> None:
+    db.posts.insert_one({"_id": 0, "views": 0})
+    # Each call exceeds the time limit of one on the event loop, and the last sees no more writes.
+    slow = {"$where": "sleep(1100) || true"}
+    update = db.posts.update_many if multi else db.posts.update_one
+    with ThreadPoolExecutor(1) as pool:
+        result, end = pool.submit(update, slow, {"$inc": {"seen": 1}}), time.monotonic() + 3
+        while not result.done() and time.monotonic() < end:
+            db.posts.update_one({"_id": 0}, {"$inc": {"views": 1}})
+        assert result.result().modified_count == 1

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from psdb_base.scheduling.pausing import Pause
 from support.stall_kit import on_deployment
 
 STEPS = {"$map": {"input": {"$range": [0, {"$add": ["$$this", 300]}]}, "in": {"$abs": "$$this"}}}
@@ -30,8 +31,9 @@ def test_a_long_loop_in_let_pauses(command):
 
 
 @pytest.mark.workload
+@pytest.mark.parametrize("scripting", [False, True])
 @pytest.mark.parametrize("kind", ["count", "updateMany", "updateOne"])
-def test_a_slow_filter_ends_although_its_document_keeps_changing(kind):
+def test_a_slow_filter_ends_although_its_document_keeps_changing(kind, scripting):
     votes = {"$filter": {"input": {"$range": [0, "$votes"]}, "cond": {"$gte": ["$$this", 0]}}}
     query = {"$expr": {"$gt": [{"$size": votes}, 5]}}
     update = {"q": query, "u": {"$inc": {"seen": 1}}, "multi": kind == "updateMany"}
@@ -53,7 +55,32 @@ def test_a_slow_filter_ends_although_its_document_keeps_changing(kind):
         (post,) = reply["cursor"]["firstBatch"]
         assert (post["views"], post.get("seen")) == (views, None if kind == "count" else 1)
 
-    on_deployment(scenario)
+    on_deployment(scenario, scripting=scripting)
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize(("change", "matches"), [({"views": 1}, 1), ({"votes": -199_999}, 0)])
+@pytest.mark.parametrize("multi", [False, True])
+def test_a_slow_filter_is_repeated_only_for_a_field_that_it_reads(multi, change, matches):
+    votes = {"$filter": {"input": {"$range": [0, "$votes"]}, "cond": {"$gte": ["$$this", 0]}}}
+    query = {"$expr": {"$gt": [{"$size": votes}, 5]}}
+    update = {"update": "c", "updates": [{"q": query, "u": {"$inc": {"n": 1}}, "multi": multi}]}
+    write = {"update": "c", "updates": [{"q": {"_id": 0}, "u": {"$inc": change}}]}
+
+    async def scenario(server):
+        await server.run({"insert": "c", "documents": [{"_id": 0, "votes": 200_000}]})
+        before = Pause.count
+        await server.run(update)
+        alone, before = Pause.count - before, Pause.count
+        slow = asyncio.ensure_future(server.run(update))
+        while Pause.count == before:
+            await server.run({"ping": 1})
+            await asyncio.wait([slow], timeout=0)
+        await server.run(write)
+        assert (await slow)["n"] == matches
+        assert Pause.count - before < 1.5 * alone
+
+    on_deployment(scenario, scripting=True)
 
 
 @pytest.mark.workload
