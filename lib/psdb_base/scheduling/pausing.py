@@ -137,17 +137,27 @@ def pace(steps: int, *, may_stop: bool = False) -> None:
         check(taken)
 
 
-def hold(size_bytes: int) -> None:
+def hold(size_bytes: int, *, is_batch: bool = False) -> None:
     """Declare that the caller is about to keep this much memory while it pauses.
 
     Much memory needs a permit of the scheduler. The request keeps that until it waits, or reaches a
     yield point between two batches of its input. Where no pause is possible, none is needed.
     """
     if size_bytes >= HELD_BYTES_MIN and type(runner := getcurrent()) is _Runner:
-        granted = runner.request_permit()
+        granted = runner.request_permit(is_batch=is_batch)
         if not granted.done() and may_pause(sys._getframe()):  # noqa: SLF001
             while not granted.done():
                 _pause(runner, granted)
+
+
+def has_permit() -> bool:
+    return type(runner := getcurrent()) is _Runner and runner.permit is not None
+
+
+def release_permit() -> None:
+    """Declare that the caller no longer keeps the memory of which it has told `hold`."""
+    if has_permit():
+        getcurrent().release_permit()
 
 
 def _is_over() -> bool:
@@ -178,13 +188,12 @@ async def yield_point(documents: int | None = None, *, holds_batch: bool = False
     Without a count, the caller has done a whole slice of steps. With `holds_batch`, it has the
     results of an earlier stage, so the request keeps its permit; see `hold`.
     """
-    has_permit = type(runner := getcurrent()) is _Runner and runner.permit is not None
-    if has_permit and not holds_batch:
-        runner.release_permit()
+    if not holds_batch:
+        release_permit()
     if not _is_slice_over(PAUSE_STEPS if documents is None else _steps_of(documents)):
         return False
-    if has_permit and holds_batch:  # an `await` would end the step, and the permit with it
-        _pause(runner, Scheduler.current().enqueue())
+    if has_permit():  # an `await` would end the step, and the permit with it
+        _pause(getcurrent(), Scheduler.current().enqueue())
     else:
         await next_turn()
     return True
@@ -371,9 +380,10 @@ class _Runner(greenlet):  # type: ignore[misc]
             if self.permit:
                 self.release_permit()
 
-    def request_permit(self) -> asyncio.Future[None]:
+    def request_permit(self, *, is_batch: bool) -> asyncio.Future[None]:
         if self.permit is None:
-            permits = Scheduler.current().permits
+            scheduler = Scheduler.current()
+            permits = scheduler.batch_permits if is_batch else scheduler.loop_permits
             self.permit = permits, permits.request()
         return self.permit[1]
 

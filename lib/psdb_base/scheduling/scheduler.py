@@ -13,6 +13,7 @@ others wait for (`awaited`) overtakes the rest, or they would wait for the whole
 
 Paused work keeps its intermediate results, so a queue of many array loops would need the sum of
 their memory. Work that holds much memory therefore continues only with one of a few `Permits`.
+Loops and batches have separate ones, because a batch soon ends and a loop may not.
 
 An event loop does not expose its ready callbacks. The scheduler runs in every iteration while its
 queue is not empty, and infers from the time since the previous one whether any have run.
@@ -134,7 +135,7 @@ class Scheduler:
         self._clock = clock
         self._context = Context() if context is None else context
         self._queue: deque[Turn] = deque()
-        self.permits = Permits()
+        self.loop_permits, self.batch_permits = Permits(), Permits()
         self._is_running = False
         self._looked_at = self._owed_seconds = 0.0
         self._idle_iterations = self._overtakes = 0

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final
 
-from psdb_base.scheduling.pausing import hold, pace
+from psdb_base.scheduling.pausing import has_permit, hold, pace, release_permit
 from psdb_query.stages.meta import cut
 from psdb_query.stages.ports import Batch
 
@@ -88,12 +88,14 @@ class BatchSizer:
 
     def split(self, batch: Batch) -> Iterator[Batch]:
         """Yield the consecutive parts of a batch. Call `observe` with the results of each."""
-        at = 0
+        at, is_nested = 0, has_permit()
         while at < len(batch):
             part = batch if not at and len(batch) <= self.count else cut(batch, at, at + self.count)
             at += len(part)
-            hold(len(part) * self._bytes_each)
+            hold(len(part) * self._bytes_each, is_batch=True)
             yield part
+        if not is_nested:  # the output of a sort reaches no yield point that would do this
+            release_permit()
 
     def observe(self, results: list[Any]) -> None:
         """Adapt to the results of some documents, one for each."""

@@ -22,6 +22,7 @@ from psdb_base.scheduling.pausing import (
     yield_point,
 )
 from psdb_base.scheduling.scheduler import SLICE_SECONDS, awaited
+from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_world import collector
 
 UNIT = SLICE_SECONDS / 8
@@ -158,6 +159,35 @@ def test_a_loop_that_holds_little_needs_no_permit(run):
         await machine.run_for(200 * SLICE_SECONDS)
         assert not machine.used[8]
         assert machine.used["small"] > 10 * SLICE_SECONDS
+
+    run(script)
+
+
+def test_large_batches_wait_neither_for_endless_loops_nor_for_whole_requests(run):
+    async def script(machine):
+        @pausable
+        async def loop():
+            CHECK.set(lambda _steps: None)
+            hold(HELD_BYTES_MIN)
+            while True:
+                machine.spend("loop")
+                pace(256, may_stop=True)
+
+        @pausable
+        async def stage_after_a_sort(name):
+            sizer = BatchSizer()
+            sizer.adapt(1, HELD_BYTES_MIN)
+            while True:
+                for _ in sizer.split([{}] * 10):
+                    machine.spend(name)
+                    await yield_point(holds_batch=True)
+
+        for _ in range(8):
+            machine.start(hosted(loop()))
+        for name in range(12):
+            machine.start(hosted(stage_after_a_sort(name)))
+        await machine.run_for(200 * SLICE_SECONDS)
+        assert all(machine.used[name] for name in range(12))
 
     run(script)
 
