@@ -1,6 +1,8 @@
 """Work that leaves values encoded gives the answers of row code, and decodes few documents."""
 
 import asyncio
+import gc
+import weakref
 from collections import Counter
 
 import pytest
@@ -8,6 +10,7 @@ from bson import Binary
 
 from psdb_base.encoding.bson_codec import encode
 from psdb_query.columnar.fallback import attempt
+from psdb_query.columnar.members import Members
 from psdb_query.columnar.pipeline import ColumnPipeline, projected
 from psdb_query.columnar.stages import pushed_rows
 from psdb_query.columnar.stages.model import stream_of
@@ -129,6 +132,51 @@ def test_a_large_sample_is_uniform_and_decodes_only_itself(decoded):
     assert len(set(ids)) == sum(decoded) == 1500
     assert ids != sorted(ids)
     assert all(180 < count < 320 for count in Counter(n // 1000 for n in ids).values())
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        [{"$match": {"s": {"$regex": "7$"}}}, {"$sample": {"size": 200}}],
+        [{"$set": {"t": {"$toUpper": "$s"}}}, {"$sample": {"size": 200}}],
+        [{"$match": {"s": {"$regex": "77$"}}}, {"$group": {"_id": 1, "all": {"$push": "$$ROOT"}}}],
+    ],
+    ids=["filtered sample", "computed sample", "filtered push"],
+)
+def test_a_few_rows_do_not_retain_the_columns_of_all_batches(spec):
+    pipeline = compile_pipeline(spec, CTX, database="db", collection="c")
+    heaps = weakref.WeakSet()
+
+    async def source():
+        for start in range(0, 4000, 100):
+            batch = stored_batch([{"_id": n, "s": f"{n:0200}"} for n in range(start, start + 100)])
+            heaps.add(batch.heap)
+            yield batch
+        gc.collect()
+        assert len(heaps) < 10
+
+    async def count():
+        run = Run(World(), make_env(NOW), memory_bytes=100_000)
+        return sum([len(batch) async for batch in ColumnPipeline(pipeline).run(source(), run)])
+
+    assert asyncio.run(count()) == (200 if "$sample" in spec[-1] else 1)
+
+
+def test_a_small_sample_of_computed_documents_decodes_few(decoded):
+    spec = [{"$set": {"n": {"$add": ["$_id", 1]}}}, {"$sample": {"size": 5}}]
+    sample = results(spec, [{"_id": n} for n in range(3000)], vectorized=True, size=1000)
+    assert [document["n"] - document["_id"] for document in sample] == [1] * 5
+    assert sum(decoded) <= 15
+
+
+def test_a_part_that_a_kernel_declines_does_not_repeat_the_others(monkeypatch):
+    rows, locate = [], Members.of
+    monkeypatch.setattr(Members, "of", lambda column: rows.append(len(column)) or locate(column))
+    documents = [{"_id": n, "o": {"k": n} if n < 4096 else {}} for n in range(4200)]
+    spec = [{"$project": {"v": {"$objectToArray": "$o"}}}]
+    found = results(spec, documents, vectorized=True, size=4200)
+    assert found == results(spec, documents, vectorized=False)
+    assert sum(rows) < 5000
 
 
 def test_binary_values_are_compared_with_their_subtypes():

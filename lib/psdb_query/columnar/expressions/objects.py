@@ -50,12 +50,15 @@ def _in_parts(kernel: Kernel) -> Kernel:
     """Adapt a kernel that works on BSON, of which one step may read only `BYTES_MAX`."""
 
     def divided(expr: Expr, scope: ColumnScope, rows: int = _ENCODED_ROWS_MAX) -> Column:
-        starts = range(0, len(scope), rows)
+        parts = (scope.take(slice(at, at + rows)) for at in range(0, len(scope), rows))
+        return Column.concat([whole_or_divided(expr, part, rows) for part in parts])
+
+    def whole_or_divided(expr: Expr, part: ColumnScope, rows: int) -> Column:
         try:
-            return Column.concat([kernel(expr, scope.take(slice(at, at + rows))) for at in starts])
+            return kernel(expr, part)
         except UnsupportedError:
             require(rows > _ENCODED_ROWS_MIN)
-        return divided(expr, scope, rows // 4)
+        return divided(expr, part, rows // 4)
 
     return divided
 

@@ -7,11 +7,11 @@ code, a spill, or a group that is too large for one step. Otherwise they are nev
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 from psdb_base.numpy_import import np
 from psdb_query.accumulators.core import Accumulator
-from psdb_query.columnar.column import Column
+from psdb_query.columnar.column import Column, Heap
 from psdb_query.columnar.nested import arrays
 from psdb_query.columnar.segments import Ints, bounded_slices
 from psdb_query.columnar.stages.model import DECODE_ROWS
@@ -19,6 +19,9 @@ from psdb_query.expressions.core import FIELD_PATH
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.batch_sizes import BATCH_BYTES
 from psdb_query.stages.model import Run
+
+_DECODED_RATIO: Final = 7
+"""Decoded documents take about this many times their size, so heaps that take more save nothing."""
 
 
 def pushes_documents(accumulator: Accumulator) -> bool:
@@ -37,6 +40,7 @@ class PushedRows:
     def __init__(self) -> None:
         self.sizes = np.zeros(0, np.int64)
         self._parts: list[tuple[Ints, Column]] = []
+        self._heap_bytes: dict[Heap, int] = {}
 
     def add(self, slots: Ints, documents: Column, bytes_max: int) -> bool:
         """Add a batch, and return whether the groups may remain undecoded."""
@@ -44,10 +48,14 @@ class PushedRows:
         if not documents.heap.is_stored:
             return False
         sample = documents.take(np.array([0, len(documents) // 2, -1])).values()
-        sizes = np.bincount(slots, minlength=len(self.sizes)) * (sizes_of(sample) // len(sample))
+        document_bytes = sizes_of(sample) // len(sample)
+        sizes = np.bincount(slots, minlength=len(self.sizes)) * document_bytes
         sizes[: len(self.sizes)] += self.sizes
         self.sizes = sizes
-        return bool(sizes.max() <= BATCH_BYTES and sizes.sum() <= bytes_max)
+        # However few rows a filter has left, their heap keeps each column for all of its records.
+        self._heap_bytes[documents.heap] = documents.heap.size * document_bytes
+        allowed = min(bytes_max, _DECODED_RATIO * sizes.sum())
+        return bool(sizes.max() <= BATCH_BYTES and sum(self._heap_bytes.values()) <= allowed)
 
     async def decode_into(self, states: list[Any], run: Run) -> None:
         for slots, documents in self._parts:

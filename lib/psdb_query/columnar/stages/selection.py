@@ -119,32 +119,54 @@ class Sample(ColumnStage[SampleStage]):
 
     async def run(self, source: Batches, run: Run) -> Batches:
         generator = np.random.default_rng(int(run.ports.random() * 2**53))
-        size, cutoff = self.stage.size, 1.0
-        kept: list[tuple[Floats, Column]] = []
+        # Ordered fields come from the few records, and not from whole columns.
+        needs = Needs(None if self.stage.partial else self.needs.paths, is_ordered=True)
+        size, keys = self.stage.size, np.zeros(0)
+        parts: list[tuple[Floats, Column]] = []
         async for batch in source:
             await run.ports.yield_point(len(batch))
             self.vectorized_rows += len(batch)
-            kept += self._below(cutoff, generator.random(len(batch)), batch)
-            if sum(len(keys) for keys, _ in kept) > 2 * size:
-                cutoff = np.partition(np.concatenate([keys for keys, _ in kept]), size)[size]
-                kept = [part for each in kept for part in self._below(cutoff, *each)]
-        if not kept:
+            keys = np.concatenate((keys, drawn := generator.random(len(batch))))
+            if len(keys) > size:
+                keys = np.partition(keys, size - 1)[:size]
+            cutoff = keys.max()
+            for own, rows in _up_to(cutoff, [(drawn, batch)]):
+                parts.append((own, await _detached(rows, needs, run)))
+            if sum(len(own) for own, _ in parts) > 2 * size:
+                parts = [(own, _compacted(rows)) for own, rows in _up_to(cutoff, parts)]
+        if not parts:
             return
-        keys = np.concatenate([keys for keys, _ in kept])
-        documents = Column.concat([rows for _, rows in kept])
+        keys = np.concatenate([own for own, _ in parts])
+        documents = Column.concat([rows for _, rows in parts])
         if self.stage.partial:
             documents = objects({"r": Column.uniform(DOUBLE, keys), "d": documents}, len(keys))
-        for rows in sorted_rows([keys.view(np.int64)], len(keys), size):
+        for order in sorted_rows([keys.view(np.int64)], len(keys), size):
             await run.ports.yield_point()
-            if len(rows):
-                yield documents.take(rows)
+            if len(order):
+                chosen = documents.take(order)
+                yield chosen if needs.paths is None else await _decoded(chosen, needs, run)
 
-    def _below(self, cutoff: float, keys: Floats, batch: Column) -> list[tuple[Floats, Column]]:
-        """Select rows by key. Computed ones are decoded, or they would retain their whole batch."""
-        rows = batch.take(is_below := keys < cutoff)
-        if not len(rows):
-            return []
-        return [(keys[is_below], rows if rows.heap.is_stored else batch_of(rows.values()))]
+
+def _up_to(cutoff: float, parts: list[tuple[Floats, Column]]) -> list[tuple[Floats, Column]]:
+    """Select the rows whose keys do not exceed a cutoff."""
+    masks = ((keys, rows, keys <= cutoff) for keys, rows in parts)
+    return [(keys[mask], rows.take(mask)) for keys, rows, mask in masks if mask.any()]
+
+
+async def _detached(rows: Column, needs: Needs, run: Run) -> Column:
+    """Decode rows that would otherwise retain the columns of their whole batch."""
+    is_free = rows.heap.is_stored and not rows.heap.retained()
+    return rows if is_free else await _decoded(rows, needs, run)
+
+
+async def _decoded(rows: Column, needs: Needs, run: Run) -> Column:
+    batches = materialized(stream_of([rows]), needs, run)
+    return batch_of([document async for batch in batches for document in batch])
+
+
+def _compacted(rows: Column) -> Column:
+    """Release the decoded documents that are no longer selected."""
+    return rows if rows.heap.is_stored else batch_of(rows.values())
 
 
 STAGES: Final = {"$limit": Limit, "$match": Match, "$sample": Sample, "$skip": Skip}
