@@ -36,10 +36,13 @@ _DOTTED_NAME: Final = re.compile(r"(?!\d)[\w$]+(?:\.[\w$]+)?")
 _NUMBER: Final = re.compile(
     r"[+-]?(?:0[xX][0-9a-fA-F]+|Infinity\b|\d+n|\d+\.?\d*(?:[eE][+-]?\d+)?|\.\d+(?:[eE][+-]?\d+)?)"
 )
+_MONTH: Final = r"(?:0?[1-9]|1[0-2])"
+_DAY: Final = r"(?:0?[1-9]|[12]\d|3[01])"
 _BARE_DATE: Final = re.compile(
-    r"(?:(?:19|20)\d\d([-/])[01]?\d\1[0-3]?\d|[0-3]?\d([-/])[0-3]?\d\2(?:19|20)\d\d)(?!\d)"
+    rf"(?:\d{{4}}([-/]){_MONTH}\1\d\d?|{_DAY}([-/]){_DAY}\2(?:\d\d){{1,2}})(?!\d)"
+    r"|\d{4}-(?:0[1-9]|1[0-2])(?![\d.*/])"
 )
-"""A date without its constructor, which JavaScript would calculate."""
+"""A date or a month without its constructor, which JavaScript would calculate."""
 _STRING: Final = re.compile(r"""(["'])(?:(?!\1)[^\\\n]|\\.)*\1|`(?:[^`\\]|\\.)*`""")
 _REGEX: Final = re.compile(r"/((?:[^/\\\n\[]|\\.|\[(?:[^\]\\\n]|\\.)*\])+)/([a-z]*)")
 _ESCAPE: Final = re.compile(r"\\(?:u([\da-fA-F]{4})|x([\da-fA-F]{2})|u\{([\da-fA-F]{1,6})\}|(.))")

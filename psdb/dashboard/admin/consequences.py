@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final, TypeVar
 
+from bson import DatetimeMS
+
 from psdb.dashboard.admin.accounts import list_accounts, read_if_authorized, roles_in
 from psdb.dashboard.admin.namespaces import sources_of
-from psdb.dashboard.data.queries import database_of, required_text
+from psdb.dashboard.data.availability import read_part
+from psdb.dashboard.data.queries import collection_of, database_of, parse_field, required_text
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session, connection_status
 from psdb.tools.transfer.errors import listing
@@ -61,6 +64,28 @@ def _views(session: Session, request: Document, effect: str) -> list[str]:
     uses = {one["name"]: sources_of(one["options"], database.name) for one in views}
     names = _dependents(required_text(request, "collection"), uses)
     return [f"It is read by {_named('view', names)}, which {effect}."] if names else []
+
+
+def _expired_documents(session: Session, request: Document) -> list[str]:
+    keys, options = (parse_field(request, name, dict, {}) for name in ("keys", "options"))
+    seconds = options.get("expireAfterSeconds")
+    # The server refuses a TTL index of several fields, or with another period.
+    if len(keys) != 1 or not (isinstance(seconds, int | float) and 0 <= seconds < 2**31):
+        return []
+    collection = collection_of(session, request)
+
+    def count() -> Document:
+        now = DatetimeMS(collection.database.command("hello")["localTime"])
+        expired = {next(iter(keys)): {"$lte": DatetimeMS(int(now) - int(seconds) * 1000)}}
+        condition = {"$and": [expired, options.get("partialFilterExpression", {})]}
+        return {"n": collection.count_documents(condition, collation=options.get("collation"))}
+
+    found = read_part(count)
+    if "gap" in found:
+        return [f"This deletes expired documents. Their number is unknown: {found['gap']}."]
+    return [f"This deletes expired documents, of which there are {found['n']:,}."] * (
+        found["n"] > 0
+    )
 
 
 def _role_holders(session: Session, request: Document) -> list[str]:
@@ -135,6 +160,7 @@ def _key(account: Document, field: str = "role") -> str:
 
 
 _FINDERS: Final = {
+    "createIndex": _expired_documents,
     "dropCollection": _dropped_collection,
     "dropRole": _role_holders,
     "dropUser": _own_account,

@@ -7,7 +7,7 @@ from typing import Final
 from pymongo.database import Database
 
 from psdb.dashboard.data.availability import read_parts
-from psdb.dashboard.data.collection_info import list_collections, statistics
+from psdb.dashboard.data.collection_info import list_collections, statistics, user_collections
 from psdb.dashboard.data.queries import collection_of, database_of, exact, new_name, parse_field
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
@@ -20,8 +20,7 @@ _SYSTEM_DATABASES: Final = ("admin", "config", "local")
 def describe_database(session: Session, request: Document) -> Document:
     """List the collections, each with the statistics that the user may read."""
     database = database_of(session, request)
-    entries = list_collections(database, {"name": {"$not": {"$regex": r"^system\."}}})
-    entries.sort(key=lambda entry: entry["name"].lower())
+    entries, gap = user_collections(database)
     sizes = read_parts(
         lambda entry: {} if entry["type"] == "view" else statistics(database, entry["name"]),
         entries,
@@ -31,7 +30,7 @@ def describe_database(session: Session, request: Document) -> Document:
             {"name": entry["name"], "kind": entry["type"]} | size
             for entry, size in zip(entries, sizes, strict=True)
         ]
-    }
+    } | gap
 
 
 def create_collection(session: Session, request: Document) -> Document:

@@ -13,9 +13,9 @@ from typing import Final, TypeVar
 
 import pymongo
 from pymongo import MongoClient
-from pymongo.errors import PyMongoError
+from pymongo.errors import OperationFailure, PyMongoError
 
-from psdb.dashboard.errors import describe_failure
+from psdb.dashboard.errors import describe_failure, is_refusal
 from psdb.dashboard.sessions import connection_status
 from psdb.tools import topology
 from psdb_base.documents.values import Document
@@ -38,6 +38,20 @@ def read_part(read: Callable[[], Document]) -> Document:
 def read_parts(read: Callable[[T], Document], items: Iterable[T]) -> list[Document]:
     with ThreadPoolExecutor(_THREADS) as pool:
         return list(pool.map(lambda item: read_part(lambda: read(item)), items))
+
+
+def read_listing(read: Callable[[bool], Iterable[T]]) -> tuple[list[T], Document]:
+    """Return a whole list or else the user's share of it, and then a `gap` that says so.
+
+    `read` takes whether to list only what the user has privileges on. A server does not say
+    whether such a list omits anything.
+    """
+    try:
+        return list(read(False)), {}
+    except OperationFailure as error:
+        if not is_refusal(error):
+            raise
+        return list(read(True)), {"gap": describe_failure(error)}
 
 
 def known_databases(client: MongoClient[Document]) -> set[str]:

@@ -12,7 +12,8 @@ from bson import json_util
 from pymongo.errors import OperationFailure, PyMongoError
 
 from psdb.dashboard import changes
-from psdb.dashboard.data.availability import known_databases, read_part, read_parts
+from psdb.dashboard.data.availability import known_databases, read_listing, read_part, read_parts
+from psdb.dashboard.data.collection_info import user_collections
 from psdb.dashboard.data.display import display_text
 from psdb.dashboard.data.editing import document_key
 from psdb.dashboard.data.index_advice import advise
@@ -35,20 +36,18 @@ def databases(session: Session, _request: Document) -> Document:
     client = session.monitor.client
 
     def sizes() -> Document:
-        return {"sizes": {row["name"]: row.get("sizeOnDisk") for row in client.list_databases()}}
+        rows, gap = read_listing(lambda own: client.list_databases(authorizedDatabases=own))
+        return {"sizes": {row["name"]: row.get("sizeOnDisk") for row in rows}} | gap
 
     def collections(name: str) -> Document:
-        entries = client[name].list_collections(
-            filter={"name": {"$not": {"$regex": r"^system\."}}},
-            nameOnly=True,
-            authorizedCollections=True,
-        )
+        entries, gap = user_collections(client[name])
         kinds = {entry["name"]: entry["type"] for entry in entries}
-        names = sorted(kinds, key=str.lower)
-        return {"collections": names, "kinds": [kinds[name] for name in names]}
+        return {"collections": list(kinds), "kinds": list(kinds.values())} | gap
 
     listing = read_part(sizes) if session.monitor.has_router else sizes()
-    found = dict.fromkeys(sorted(known_databases(client))) if "gap" in listing else listing["sizes"]
+    found = (
+        listing["sizes"] if "sizes" in listing else dict.fromkeys(sorted(known_databases(client)))
+    )
     rows = [
         {"name": name, "bytes": size, "collections": [], "kinds": []} | part
         for (name, size), part in zip(found.items(), read_parts(collections, found), strict=True)

@@ -13,7 +13,7 @@ from pymongo.collection import Collection
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
-from psdb.dashboard.data.availability import read_part
+from psdb.dashboard.data.availability import read_listing, read_part
 from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.queries import collection_of, exact, new_name, parse_field, required_text
 from psdb.dashboard.errors import BadRequestError
@@ -59,6 +59,17 @@ def list_collections(database: Database[Document], condition: Document) -> list[
     return _if_available(lambda: database.list_collections(filter=condition)) or list(
         database.list_collections(filter=condition, nameOnly=True, authorizedCollections=True)
     )
+
+
+def user_collections(database: Database[Document]) -> tuple[list[Document], Document]:
+    """Return the names and kinds of all but the system collections, sorted, as `read_listing`."""
+    condition = {"name": {"$not": {"$regex": r"^system\."}}}
+    entries, gap = read_listing(
+        lambda own: database.list_collections(
+            filter=condition, nameOnly=True, authorizedCollections=own
+        )
+    )
+    return sorted(map(dict, entries), key=lambda entry: entry["name"].lower()), gap
 
 
 def statistics(database: Database[Document], name: str) -> Document:

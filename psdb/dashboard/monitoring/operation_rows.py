@@ -134,7 +134,7 @@ def is_user_operation(row: Document) -> bool:
         return False
     if not name or not row.get("active") or row.get("appName") == APP_NAME:
         return False
-    return is_user_command(name) and not (name == "aggregate" and command[name] == 1)
+    return is_user_command(name) and not is_monitoring_query(command)
 
 
 def is_user_command(command: str) -> bool:

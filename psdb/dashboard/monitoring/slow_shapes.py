@@ -16,10 +16,12 @@ from psdb.dashboard.data import index_advice
 from psdb.dashboard.data.index_advice import Advice, Reason
 from psdb.dashboard.monitoring.operation_rows import end_ms, logged_query, slow_row
 from psdb_base.documents.values import Document
+from psdb_query.stages.namespaces import foreign_names
 
 _CLOCK_SKEW_MS: Final = 20
 _JOIN_NAMES: Final = frozenset({"from", "coll", "localField", "foreignField", "connectToField"})
 """The arguments of a join that are names, not constants."""
+_WRITES: Final = frozenset({"delete", "insert", "update"})
 _INDEX_FIELD: Final = re.compile(r"[{,] ([^{,:]+): (-?1)\b")
 
 
@@ -30,6 +32,7 @@ class Entry:
     Attributes:
         fields: The fields that the query's filter restricts.
         joins: The indexes that its joins need.
+        foreign: The namespaces that the stages of its pipeline read or write.
         cursor: The id of the cursor that it left open or continued, if the server logged one.
     """
 
@@ -39,6 +42,7 @@ class Entry:
     end: float
     fields: frozenset[str]
     joins: list[Advice]
+    foreign: frozenset[str]
     is_routed: bool
     cursor: int | None
 
@@ -48,10 +52,12 @@ class Entry:
         shape = shape_of(query.get("pipeline", query.get("filter"))) if row["filter"] else ""
         joins = list(index_advice.for_joins(query.get("pipeline")))
         fields = index_advice.filtered_fields(query)
+        names = foreign_names(query.get("pipeline", []), row["ns"].partition(".")[0])
+        foreign = frozenset(map(".".join, names))
         # A router also lists the entries of a shard in its process. Only a shard has plans.
         is_routed = is_router and not row["plan"]
         cursor = line["attr"].get("cursorid")
-        return cls(row, query, shape, end_ms(row), fields, joins, is_routed, cursor)
+        return cls(row, query, shape, end_ms(row), fields, joins, foreign, is_routed, cursor)
 
     @property
     def command(self) -> str:
@@ -70,6 +76,11 @@ class Entry:
         for name, pattern, _ in self.joins:
             if part.row["ns"] == f"{database}.{name}" and part.fields <= pattern.key.keys():
                 return True
+        # A stage sends a pipeline of its own, or writes. Only the joins above send a `find`.
+        if part.row["ns"] in self.foreign and part.command != "find":
+            return True
+        if self.command == "bulkWrite" and part.command in _WRITES:  # the log omits its namespaces
+            return True
         if self.row["ns"] != part.row["ns"]:
             return False
         # A router does not decode every command, and each shard's batch has its own first write.

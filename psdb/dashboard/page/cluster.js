@@ -99,10 +99,13 @@ export class ClusterView {
     this.drawSlow();
   }
 
-  /** Redraws a section only if its data has changed, and keeps its scroll position. */
+  /**
+   * Redraws a section only if its data has changed, and keeps its scroll position. During a click, which
+   * replacing its target would lose, that is left to the next update.
+   */
   drawIfChanged(section, render, ...data) {
     const text = JSON.stringify(data);
-    if (this.drawn.get(section) === text) return;
+    if (this.drawn.get(section) === text || section.matches(":active")) return;
     this.drawn.set(section, text);
     const {scrollLeft = 0, scrollTop = 0} = section.querySelector(".scroll") || {};
     replace(section, render(...data));

@@ -2,7 +2,7 @@
 
 import {createSearchIndex, searchIndexes} from "./admin/search_indexes.js";
 import {applyChange, callApi, session} from "./api.js";
-import {editButton, openDialog, READ_ONLY, toast} from "./controls.js";
+import {editButton, ifConsequences, openDialog, READ_ONLY, toast} from "./controls.js";
 import {checkbox, empty, gapNotices, h, input, notice, table} from "./dom.js";
 import {bytes, full, moment} from "./format.js";
 import {link} from "./routes.js";
@@ -59,6 +59,7 @@ function createIndex(view, keys) {
       input("Options (optional)", "options", {placeholder: "{ sparse: true, expireAfterSeconds: 3600, partialFilterExpression: … }"}),
       checkbox("Unique", "unique"),
     ],
+    preview: (values) => ifConsequences("createIndex", {...view.target, ...values}, "Create anyway"),
     submit: async (values) => {
       const {name} = await applyChange("createIndex", {...view.target, ...values});
       toast(`Created the index ${name}.`);

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
+from datetime import datetime
+from functools import partial
+
 import pytest
+from gridfs import GridFSBucket
 from pymongo import MongoClient
 
 from e2e.dashboard.dashboards import Dashboard
 from e2e.dashboard.pages import Page
+from psdb.testing import ShardedCluster
+from psdb_base.errors import Code
 from support.servers import Server
 
 WHERE = {"db": "work", "collection": "c"}
@@ -37,6 +44,93 @@ def test_a_failed_update_names_what_it_changed_and_needs_a_new_preview(page, db)
     page.wait(".change")
     assert numbers(db.c) == [2, 3, 2, 3]
     page.confirm(error="No document was updated")
+
+
+@pytest.fixture(scope="module")
+def faulty():
+    """Yield a cluster whose commands can be made to fail, its dashboard and a database."""
+    with (
+        ShardedCluster(durability="none") as cluster,
+        MongoClient(cluster.uri) as client,
+        Dashboard(cluster.uri) as dashboard,
+    ):
+        yield cluster, dashboard, client.work
+
+
+@contextmanager
+def failing(client, command, skip=0):
+    """Make a server refuse a command, also from a router, after it has run `skip` of them."""
+    fail_point = partial(client.admin.command, "configureFailPoint", "failCommand")
+    data = {"failCommands": [command], "errorCode": Code.BAD_VALUE, "failInternalCommands": True}
+    fail_point(mode={"skip": skip}, data=data)
+    try:
+        yield
+    finally:
+        fail_point(mode="off")
+
+
+def editor_of(page, dashboard):
+    page = Page(page.browser, dashboard)
+    page.visit(dashboard.edit_url)
+    page.wait(".cluster")
+    return page
+
+
+@pytest.mark.workload
+def test_a_deletion_that_fails_on_one_shard_counts_those_of_the_other(page, faulty):
+    cluster, dashboard, db = faulty
+    db.client.admin.command("shardCollection", "work.spread", key={"_id": "hashed"})
+    db.spread.insert_many({"_id": n} for n in range(20))
+    page = editor_of(page, dashboard)
+    page.open("spread")
+    page.press("Delete all")
+    page.wait(".consequences:has-text('This deletes 20 documents.')")
+    with MongoClient(cluster.shards["shard1"]) as shard, failing(shard, "delete"):
+        page.confirm(error="were deleted")
+    deleted = 20 - db.spread.count_documents({})
+    assert 0 < deleted < 20
+    assert f"{deleted} of 20 matching documents were deleted" in page.text("dialog .error")
+    assert page.text("[name=confirm]") == "Preview"
+
+
+@pytest.mark.workload
+def test_a_failed_import_says_how_many_documents_it_stored(page, faulty):
+    page, db = editor_of(page, faulty[1]), faulty[2]
+    page.open("c")
+    page.drop("c.csv", b"n\n" + b"1\n" * 5000)
+    page.wait(".preview .detected")
+    with failing(db.client, "insert", skip=1):
+        page.confirm(error="were imported")
+    stored = db.c.count_documents({})
+    assert 0 < stored < 5000
+    assert f" {stored:,} documents were imported" in page.text("dialog > form > .error")
+    page.wait(".retry :invalid")
+
+
+@pytest.mark.workload
+def test_a_failed_drop_of_a_bucket_names_the_collection_that_is_gone(faulty):
+    _, dashboard, db = faulty
+    GridFSBucket(db).upload_from_stream("a", b"a")
+    with failing(db.client, "drop", skip=1):
+        error = dashboard.edit("dropBucket", db="work", bucket="fs")
+    assert error.endswith("The collection fs.files was dropped. The rest was not done.")
+    assert db.list_collection_names(filter={"name": {"$regex": "^fs"}}) == ["fs.chunks"]
+
+
+def test_a_ttl_index_says_how_many_documents_it_deletes(page, db):
+    old, new = datetime(2000, 1, 1), datetime(9000, 1, 1)
+    db.c.insert_many({"at": at, "n": 1} for at in (old, [new, old], new, "text"))
+    db.c.insert_one({"at": old, "n": 0})
+    page.open("c", "indexes")
+    page.press("Create index")
+    page.fill("keys", "{at: 1}")
+    page.fill("options", "{expireAfterSeconds: 60, partialFilterExpression: {n: 1}}")
+    page.click("[name=confirm]")
+    page.wait(".consequences:has-text('deletes expired documents, of which there are 2.')")
+    assert list(db.c.index_information()) == ["_id_"]
+    page.confirm()
+    page.click("tr:has-text('at_1') button:text-is('Drop')")
+    page.wait("dialog .notice:has-text('no longer expire')")
 
 
 def test_a_partial_insert_leaves_only_the_rest_in_the_editor(page, db):

@@ -103,7 +103,10 @@ def test_a_slow_scan_leads_to_its_index(page: Page, db: Database[Any], server: S
     (shown,) = page.texts(f"{row} .filter > a")
     assert shown.startswith(f'{{ total: {{ $gt: 5 }}, city: "{MARKUP}", $where: ')
     assert shown.endswith("sort { at: -1 }")
-    assert "onerror" not in server.log_text()
+    # The server is shared, and its log names the collections of other tests if they were slow.
+    logged = [line for line in server.log_text().splitlines() if '"work.orders"' in line]
+    assert logged
+    assert "onerror" not in "".join(logged)
     page.click(f"{row} .suggestion a")
     assert page.value("keys") == "{ city: 1, at: -1, total: 1 }"
     page.confirm()
@@ -112,6 +115,25 @@ def test_a_slow_scan_leads_to_its_index(page: Page, db: Database[Any], server: S
     assert page.texts(".suggestion a") == ["{ other: 1 }"]
     page.run("{city: 'x'}")
     assert page.texts(".suggestion") == []
+
+
+@pytest.mark.workload
+def test_a_click_survives_a_new_slow_operation(page: Page, db: Database[Any]) -> None:
+    def run_slowly(name: str) -> None:
+        db[name].insert_one({})
+        db[name].find_one({"$where": "sleep(150); return true"})
+
+    run_slowly("clicked")
+    page.browser.does("await page.hover(value)", ".slow tr:has-text('work.clicked') .filter > a")
+    page.browser.does("await page.mouse.down()")
+    run_slowly("later")
+    page.browser.does("""
+        await page.waitForResponse(async (reply) => (
+          reply.url().endsWith('slowShapes') && (await reply.text()).includes('work.later')));
+        await page.waitForResponse('**/api/news');
+        await page.mouse.up();
+    """)
+    page.wait(".tabs [aria-current]:text-is('Plan')")
 
 
 @pytest.mark.workload

@@ -13,11 +13,17 @@ from support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 SLOW = {"$where": "sleep(200); return false"}
-ROWS = "[aria-label='Running operations'] tbody tr:has-text('shop.')"
+ROWS = "[aria-label='Running operations'] tbody tr:has-text('shop')"
+SLOW_STAGES = [
+    {"$set": {"a": {"$function": {"body": "() => sleep(200)", "args": [], "lang": "js"}}}},
+    {"$group": {"_id": "$a"}},
+]
+UNION = {"$unionWith": {"coll": "sharded", "pipeline": SLOW_STAGES}}
 REQUESTS = {
     "find": lambda shop: list(shop.sharded.find(SLOW)),
     "update": lambda shop: shop.sharded.update_many(SLOW, {"$set": {"a": 1}}),
     "count": lambda shop: shop.command("count", "plain", query=SLOW),
+    "aggregate": lambda shop: list(shop.aggregate([{"$documents": [{}]}, UNION])),
 }
 
 

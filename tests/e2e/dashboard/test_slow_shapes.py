@@ -95,3 +95,20 @@ def test_the_parts_of_a_stopped_request_may_end_after_it() -> None:
     parts = [entry(6, 4000, query, "COLLSCAN") for _ in range(2)]
     rows = group([entry(5, 3000, query, errName="Interrupted"), *parts])
     assert [(row["count"], row["totalMs"]) for row, _ in rows] == [(1, 3000)]
+
+
+def test_the_parts_on_other_namespaces_are_not_further_runs() -> None:
+    inner = [{"$group": {"_id": "$a"}}]
+    for request, part in [
+        ({"pipeline": [{"$lookup": {"from": "f", "pipeline": inner}}]}, {"pipeline": inner}),
+        ({"pipeline": [{"$unionWith": "f"}]}, {"pipeline": []}),
+    ]:
+        parts = [entry(1, 150, part, "COLLSCAN", ns="d.f") for _ in range(2)]
+        rows = group([entry(1, 200, request), *parts])
+        assert [(row["count"], row["totalMs"]) for row, _ in rows] == [(1, 200)]
+
+
+def test_a_bulk_write_counts_once() -> None:
+    parts = [entry(1, 150, {"q": {"a": 1}}, "COLLSCAN", command="update") for _ in range(2)]
+    rows = group([entry(1, 200, {}, command="bulkWrite", ns="admin"), *parts])
+    assert [(row["ns"], row["count"], row["totalMs"]) for row, _ in rows] == [("d.c", 1, 200)]

@@ -154,6 +154,25 @@ def test_a_user_with_only_read_is_told_what_is_unknown(visitor):
 
 
 @pytest.mark.long
+def test_a_list_that_privileges_cut_short_is_not_shown_as_whole(visitor, secured):
+    page, admin = visitor, secured.client(username="root", password="secret").admin
+    admin.client.work.hidden.insert_one({})
+    privilege = {"resource": {"db": "work", "collection": "c"}, "actions": ["find", "collStats"]}
+    admin.command("createRole", "one", privileges=[privilege], roles=[])
+    for user, roles in {"nobody": [], "narrow": ["one"]}.items():
+        admin.command("createUser", user, pwd="secret", roles=roles)
+    page.log_in("nobody")
+    page.wait(".overview .gap:has-text('not authorized to run listDatabases')")
+    assert "No data" not in page.text("main")  # nor "No databases"
+    page.log_out()
+    page.log_in("narrow")
+    page.go("data/work", ".overview .gap:has-text('not authorized to run listCollections')")
+    assert (page.text(".summary"), page.texts("td.path")) == ("at least 1 collection", ["c"])
+    page.press("Drop database")
+    page.wait(".consequences:has-text('at least 1 collection with an unknown number')")
+
+
+@pytest.mark.long
 def test_further_logins_add_no_load(visitor):
     dashboard = visitor.dashboard
     for _ in range(3):

@@ -80,11 +80,17 @@ def test_the_form_in_a_table_gives_the_same_bytes(data: st.DataObject) -> None:
         assert encode({"": read_like(stored, text)}) == encode({"": expected})
 
 
-@pytest.mark.parametrize("date", ["2025-06-01", "2025/6/1", "6/1/2025", "31-01-2025"])
-def test_an_unquoted_date_is_not_calculated(date: str) -> None:
+@pytest.mark.parametrize("layout", [
+    "{y}-{m:02}-{d:02}", "{y}/{m}/{d}", "{m}/{d}/{y}", "{d:02}-{m:02}-{y}", "{m}/{d}/{yy:02}",
+    "{y}-{m:02}",
+])  # fmt: skip
+@given(st.dates().filter(lambda day: day.year >= 1000))
+def test_an_unquoted_date_is_not_calculated(layout: str, day) -> None:
+    date = layout.format(y=day.year, yy=day.year % 100, m=day.month, d=day.day)
     with pytest.raises(NotationError, match=r'write a date as ISODate\("2026-01-31"\)'):
         parse(f"{{day: {{$gte: {date}}}}}")
 
 
 def test_other_arithmetic_is_calculated() -> None:
     assert parse("[2025 - 6 - 1, 3600/60/60, '2025-06-01']") == [2018, 1, "2025-06-01"]
+    assert parse("[1024-1, 1000-10*2, 1440/60/24]") == [1023, 980, 1]

@@ -12,6 +12,7 @@ export const SYSTEM_DATABASES = new Set(["admin", "config", "local"]);
 export const KINDS = {capped: "capped collection", timeseries: "time series"};
 
 const sum = (rows, name) => rows.reduce((total, row) => total + (row[name] || 0), 0);
+const counted = (collections, gap) => `${gap ? "at least " : ""}${plural(collections.length, "collection")}`;
 const number = (label, text) => h("td", {class: "n", "data-label": label}, text);
 
 export function databasesPage(databases, gaps) {
@@ -26,15 +27,15 @@ export function databasesPage(databases, gaps) {
 }
 
 export async function databasePage(db) {
-  const {collections} = await callApi("database", {db});
+  const {collections, gap} = await callApi("database", {db});
   const names = collections.map(({name}) => name);
   const rows = collections.map(({name, kind, count, size, nindexes, totalIndexSize}) => h("tr", {},
     h("td", {class: "path"}, h("a", {href: link({db, collection: name}, bucketOf(name, names) ? "files" : "")}, name)),
     h("td", {}, bucketOf(name, names) ? "GridFS files" : KINDS[kind] || kind),
     kind === "view" ? [1, 2, 3, 4].map(() => h("td", {class: "n"})) : [number("documents", full(count)), number("data", bytes(size)),
       number("indexes", full(nindexes)), number("index size", bytes(totalIndexSize))]));
-  const gaps = collections.filter(({gap}) => gap).map(({name, gap}) => `The size of ${name}: ${gap}`);
-  const facts = [plural(collections.length, "collection"), ...(gaps.length ? [] : [plural(sum(collections, "count"), "document"), `${bytes(sum(collections, "size"))} of data`])];
+  const gaps = [gap && `The full list of collections: ${gap}`, ...collections.map((one) => one.gap && `The size of ${one.name}: ${one.gap}`)].filter(Boolean);
+  const facts = [counted(collections, gap), ...(gaps.length ? [] : [plural(sum(collections, "count"), "document"), `${bytes(sum(collections, "size"))} of data`])];
   return [
     h("div", {class: "heading"}, h("h1", {}, db), session.mayEdit && h("div", {class: "buttons"},
       editButton("Create collection", () => createCollection(db)),
@@ -42,7 +43,7 @@ export async function databasePage(db) {
       !SYSTEM_DATABASES.has(db) && editButton("Drop database", () => dropDatabase(db), {class: "danger"}))),
     h("div", {class: "summary"}, h("p", {}, facts.map((text) => h("span", {}, text)))),
     gapNotices(gaps),
-    h("div", {class: "card listing stacked"}, table(["Name", "Kind", "Documents", "Data", "Indexes", "Index size"], rows, "No collections. Create one, or drop a file here to import it.")),
+    h("div", {class: "card listing stacked"}, table(["Name", "Kind", "Documents", "Data", "Indexes", "Index size"], rows, whenComplete(gaps, "No collections. Create one, or drop a file here to import it."))),
   ];
 }
 
@@ -66,9 +67,9 @@ function dropDatabase(db) {
   confirmDestruction({
     title: `Drop the database ${db}?`, action: "Drop database", typed: db,
     describe: async () => {
-      const {collections} = await callApi("database", {db});
-      const isKnown = collections.every(({kind, count}) => kind === "view" || count !== undefined);
-      return `This deletes ${plural(collections.length, "collection")} with ${isKnown ? plural(sum(collections, "count"), "document") : "an unknown number of documents"}.`;
+      const {collections, gap} = await callApi("database", {db});
+      const isKnown = !gap && collections.every(({kind, count}) => kind === "view" || count !== undefined);
+      return `This deletes ${counted(collections, gap)} with ${isKnown ? plural(sum(collections, "count"), "document") : "an unknown number of documents"}.`;
     },
     submit: async () => {
       await applyChange("dropDatabase", {db});
