@@ -6,6 +6,7 @@ import argparse
 import asyncio
 import sys
 import threading
+from datetime import UTC
 from typing import Final
 
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN
@@ -13,6 +14,7 @@ from psdb.cli.failures import describe_listen_error
 from psdb.cli.messages import print_error, print_line
 from psdb.dashboard.sessions import Sessions
 from psdb.dashboard.web import WebServer
+from psdb.tools import dates
 from psdb.tools.connecting import arguments, direct_client
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import join_address
@@ -29,6 +31,7 @@ _PORTS_TRIED: Final = 20
 
 def run(options: argparse.Namespace) -> int:
     """Serve the dashboard until SIGINT or SIGTERM; return the exit code."""
+    dates.set_local_zone(UTC)  # the page shows UTC, and its user may be far from this machine
     with keeping_code():
         sessions = Sessions(
             list(options.addresses),

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
 from psdb.tools.date_text import MONTHS, ZONE_HOURS, InvalidDateError, fields_of
@@ -18,6 +18,8 @@ _UNITS_MS: Final = (86_400_000, 3_600_000, 60_000, 1000, 1)
 _CYCLE_MS: Final = 146_097 * _UNITS_MS[0]
 """The Gregorian calendar repeats every 400 years."""
 _TIME_MAX: Final = 10**8 * _UNITS_MS[0]
+_local_zone: tzinfo | None = None
+"""The zone of a time without an offset. None stands for the machine's."""
 
 _SECONDS: Final = r"(?P<second>[0-5]\d)(?:\.(?P<fraction>\d+))?"
 _OFFSET: Final = r"(?P<sign>[-+])(?P<hours>[01]\d|2[0-3]):?(?P<minutes>[0-5]\d)"
@@ -63,13 +65,19 @@ def utc(year: int, month: int = 0, day: int = 1, *clock: int) -> int:
     return _time(year + 1900 * (0 <= year < 100), month, day, *clock)
 
 
+def set_local_zone(zone: tzinfo) -> None:
+    """Replace the machine's time zone in this process. Windows has no `time.tzset` for that."""
+    global _local_zone  # noqa: PLW0603 -- one for each process
+    _local_zone = zone
+
+
 def from_local(time: int) -> int:
     """Return the instant at which the local clock shows what a clock in UTC shows at `time`."""
     # Beyond the years of `datetime`, a zone has the offsets of the nearest cycle.
     cycles = time // _CYCLE_MS
     shift = (cycles - max(-4, min(cycles, 4))) * _CYCLE_MS
     try:
-        local = _EPOCH.replace(tzinfo=None) + timedelta(seconds=(time - shift) // 1000)
+        local = _EPOCH.replace(tzinfo=_local_zone) + timedelta(seconds=(time - shift) // 1000)
         return int(local.timestamp()) * 1000 + time % 1000 + shift
     except (OSError, OverflowError, ValueError):  # Windows has no offsets before 1970
         raise ValueError("the local time zone is unknown for this year; use UTC") from None

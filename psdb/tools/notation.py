@@ -39,7 +39,7 @@ _NUMBER: Final = re.compile(
 _MONTH: Final = r"(?:0?[1-9]|1[0-2])"
 _DAY: Final = r"(?:0?[1-9]|[12]\d|3[01])"
 _BARE_DATE: Final = re.compile(
-    rf"(?:\d{{4}}([-/]){_MONTH}\1\d\d?|{_DAY}([-/]){_DAY}\2(?:\d\d){{1,2}})(?!\d)"
+    rf"(?:\d{{4}}([-./]){_MONTH}\1\d\d?|{_DAY}([-./]){_DAY}\2(?:\d\d){{1,2}})(?!\d)"
     r"|\d{4}-(?:0[1-9]|1[0-2])(?![\d.*/])"
 )
 """A date or a month without its constructor, which JavaScript would calculate."""

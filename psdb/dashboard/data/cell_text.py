@@ -56,11 +56,11 @@ def read_like(stored: Any, text: str) -> Any:
     """Return the value of `text` with the type of `stored`, or raise BadRequestError."""
     if text == editable_value(stored):
         return stored
-    if type(stored) is str and not _QUOTED.fullmatch(text):
-        return text
+    if type(stored) is str:
+        return _string(text)
     bare = _BARE_FORMS.get(type(stored))
     with suppress(ArithmeticError, BSONError, MongoError, TypeError, ValueError):
-        if type(stored) is str or _NOTATION.match(text):
+        if _NOTATION.match(text):
             value = parse_any(text)
         else:
             value = bare.read(text.strip()) if bare else MISSING
@@ -69,6 +69,15 @@ def read_like(stored: Any, text: str) -> Any:
             return stored if editable_value(value) == editable_value(stored) else value
     expected = bare.description if bare else "a value of the same type"
     raise BadRequestError(f"expected {expected}; {_CHANGE_TYPE}")
+
+
+def _string(text: str) -> str:
+    if not _QUOTED.fullmatch(text):
+        return text
+    with suppress(BadRequestError):
+        if type(value := parse_any(text)) is str:
+            return value
+    raise BadRequestError(r'expected one string, with its inner quotes escaped as in "say \"hi\""')
 
 
 def _type_of(value: Any) -> tuple[int, int]:

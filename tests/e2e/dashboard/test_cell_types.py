@@ -9,6 +9,7 @@ from bson import Binary, Code, Decimal128, Int64, MaxKey, MinKey
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from e2e.dashboard.dashboards import Dashboard
 from psdb.dashboard.data.cell_text import read_like
 from psdb.dashboard.data.display import display_text
 from psdb_base.documents.values import UNDEFINED, DBPointer, Symbol
@@ -88,3 +89,17 @@ def test_typed_text_is_stored_with_the_type_of_its_cell(page, db):
     assert db.c.find_one({}, {"_id": 0}) == expected
     page.run("{day: {$gte: 2025-06-01}}")
     assert "ISODate(" in page.text(".result .error")
+
+
+@pytest.mark.workload
+def test_a_date_is_in_utc_whatever_the_zone_of_the_machine(server, db, monkeypatch):
+    monkeypatch.setenv("TZ", "EST5EDT,M3.2.0,M11.1.0")
+    where, typed = {"db": "work", "collection": "c"}, 'new Date("2025-10-27 14:30")'
+    with Dashboard(server.uri, cold=True) as dashboard:
+        dashboard.edit("insert", **where, text="{_id: 1, at: new Date(2025, 9, 27)}")
+        assert db.c.distinct("at") == [datetime(2025, 10, 27)]
+        cell = where | {"key": dashboard.ask("documents", **where)["keys"][0], "path": ["at"]}
+        version = dashboard.ask("value", **cell)["version"]
+        dashboard.edit("setValue", **cell, version=version, text=typed)
+        assert db.c.distinct("at") == [datetime(2025, 10, 27, 14, 30)]
+        assert dashboard.ask("count", **where, filter=f"{{at: {typed}}}") == {"count": 1}

@@ -82,13 +82,20 @@ def test_the_form_in_a_table_gives_the_same_bytes(data: st.DataObject) -> None:
 
 @pytest.mark.parametrize("layout", [
     "{y}-{m:02}-{d:02}", "{y}/{m}/{d}", "{m}/{d}/{y}", "{d:02}-{m:02}-{y}", "{m}/{d}/{yy:02}",
-    "{y}-{m:02}",
+    "{y}-{m:02}", "{d}.{m}.{y}", "{y}.{m:02}.{d:02}",
 ])  # fmt: skip
 @given(st.dates().filter(lambda day: day.year >= 1000))
 def test_an_unquoted_date_is_not_calculated(layout: str, day) -> None:
     date = layout.format(y=day.year, yy=day.year % 100, m=day.month, d=day.day)
     with pytest.raises(NotationError, match=r'write a date as ISODate\("2026-01-31"\)'):
         parse(f"{{day: {{$gte: {date}}}}}")
+
+
+@pytest.mark.parametrize("text", ['"Ann "Nan" Smith"', '"Hello," she said', "'90s and '80s'"])
+def test_a_misquoted_string_is_refused_with_an_example(text: str) -> None:
+    with pytest.raises(BadRequestError, match="expected one string") as refusal:
+        read_like("", text)
+    assert read_like("", str(refusal.value).partition(" as in ")[2]) == 'say "hi"'
 
 
 def test_other_arithmetic_is_calculated() -> None:
