@@ -17,11 +17,12 @@ from psdb.dashboard.data.index_advice import Advice, Reason
 from psdb.dashboard.monitoring.operation_rows import end_ms, logged_query, slow_row
 from psdb_base.documents.values import Document
 from psdb_query.stages.namespaces import foreign_names
+from psdb_server.declarations.model import Kind
+from psdb_server.declarations.table import declared
 
 _CLOCK_SKEW_MS: Final = 20
 _JOIN_NAMES: Final = frozenset({"from", "coll", "localField", "foreignField", "connectToField"})
 """The arguments of a join that are names, not constants."""
-_WRITES: Final = frozenset({"delete", "insert", "update"})
 _INDEX_FIELD: Final = re.compile(r"[{,] ([^{,:]+): (-?1)\b")
 
 
@@ -79,7 +80,8 @@ class Entry:
         # A stage sends a pipeline of its own, or writes. Only the joins above send a `find`.
         if part.row["ns"] in self.foreign and part.command != "find":
             return True
-        if self.command == "bulkWrite" and part.command in _WRITES:  # the log omits its namespaces
+        # The log omits the namespaces of a `bulkWrite`.
+        if self.command == "bulkWrite" and declared(part.command).kind is Kind.WRITE:
             return True
         if self.row["ns"] != part.row["ns"]:
             return False
