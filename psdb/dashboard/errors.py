@@ -14,6 +14,7 @@ from psdb_server.auth.pipeline_rules import SOURCE_STAGES
 
 _REFUSAL: Final = re.compile(r"not authorized on (\S+) to execute command \{ (\w+):")
 _FIRST_STAGE: Final = re.compile(r"pipeline: \[ \{ (\$\w+):")
+_NO_PRIMARY: Final = ('No replica set members match selector "Primary()"', "No primary available")
 
 
 class BadRequestError(Exception):
@@ -60,4 +61,6 @@ def describe_failure(error: PyMongoError) -> str:
         return f"this user is not authorized to run {action} on {refusal[1]}"
     if error.timeout and not isinstance(error, ServerSelectionTimeoutError):
         return "no answer within the time limit"
+    if str(error).startswith(_NO_PRIMARY):
+        return "the replica set has no primary"
     return error_summary(error)

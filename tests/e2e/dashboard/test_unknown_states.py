@@ -119,7 +119,7 @@ def test_a_user_logs_in_to_a_replica_set_without_a_primary(page, tmp_path):
             watch(page, "root", "rs0: no primary")
             assert (page.texts(".set li.good .address"), claims(page)) == ([survivor], [])
             page.go("users", ".users td:text-is('root')")
-            page.go("data", ".overview .gap")
+            page.go("data", ".overview .gap:has-text('the replica set has no primary')")
 
 
 @pytest.mark.long
