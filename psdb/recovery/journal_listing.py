@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import takewhile
 from typing import Final, Literal, NamedTuple
 
@@ -27,7 +28,7 @@ from msgspec.structs import replace
 from psdb.cli.messages import print_error, print_line
 from psdb.recovery import catalog_log
 from psdb.recovery.catalog_log import CATALOG_CHANGES, CoordinatedChange, outermost
-from psdb.recovery.journals import Source, oldest_first, sources_in
+from psdb.recovery.journals import Source, oldest_first, repeated_pass, sources_in
 from psdb.recovery.orphans import Orphans, may_concern_orphans
 from psdb.recovery.times import cluster_text, wall_text
 from psdb_server.arguments.namespaces import OUT_PREFIX, RENAME_SUFFIX
@@ -151,9 +152,10 @@ class Filter(Struct, frozen=True):
 
 def list_operations(directories: Sequence[str], wanted: Filter) -> int:
     """Print the operations, oldest first. Return the exit code, which is 1 after a gap."""
-    logs = latest_logs(sources_in(directories))
+    with sources_in(directories) as sources:
+        logs = latest_logs(sources)
+        matching = list(filter(wanted.matches, operations_in(logs)))
     print_line(f"{'--until':<18}{'time':<26}{'operation':<18}{'documents':>9}  namespace")
-    matching = list(filter(wanted.matches, operations_in(logs)))
     operations = list(filter(wanted.is_large, matching))
     for one in operations:
         names = one.namespace_text
@@ -198,6 +200,8 @@ class Survey(Struct, frozen=True):
 class MemberLog:
     """The retained log of one member, which is read once here and again for its operations.
 
+    All passes see the same entries, even if a server is running.
+
     Args:
         earlier: The log of another member, which supplies the entries that this one has trimmed.
 
@@ -220,12 +224,12 @@ class MemberLog:
         self.continued: set[bytes] = set()
         self.first_at, self.first_ms, self.gap = 0, 0, ""
         self.end: Position = START
-        self.size = 0
+        self.size, self._last = 0, b""
         self.changes = catalog_log.coordinated_changes(self._survey(survey))
 
     def _survey(self, survey: Survey) -> Iterator[bytes]:
         line, indexes = b"", {one.index for one in survey.positions}
-        for line in self.lines():
+        for line in self._until_gap():
             if not self.size:
                 self.first_at, self.first_ms = entry_times(line)
             self.size += 1
@@ -236,18 +240,27 @@ class MemberLog:
             if name := commands.command_of(line):
                 self.continued.add(name)
             yield line
-        self.end = history.position_at(line) if line else START
+        self.end, self._last = history.position_at(line) if line else START, line
+
+    def _until_gap(self) -> Iterator[bytes]:
+        try:
+            yield from self._read()
+        except StorageDamagedError as error:
+            self.gap = error.message
 
     def lines(self) -> Iterator[bytes]:
+        return repeated_pass(self._read(), self.size, self._last)
+
+    def later_lines(self) -> Iterator[bytes]:
+        """Yield the entries that a running server has appended since, as far as it has them."""
+        with suppress(StorageDamagedError):
+            yield from history.entries_after(self.source.disk, self.source.path, self.end)
+
+    def _read(self) -> Iterator[bytes]:
         start = self.source.start if self._earlier else None
         if self._earlier and start:
             yield from takewhile(lambda one: entry_index(one) <= start.index, self._earlier.lines())
-        try:
-            yield from history.entries_after(
-                self.source.disk, self.source.path, start, self._on_read
-            )
-        except StorageDamagedError as error:
-            self.gap = error.message
+        yield from history.entries_after(self.source.disk, self.source.path, start, self._on_read)
 
 
 def latest_logs(sources: Iterable[Source], survey: Survey | None = None) -> list[MemberLog]:

@@ -11,7 +11,7 @@ proves that the two have the same history up to there.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice, takewhile
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from msgspec import Struct
 
 from psdb.launch import data_directory
 from psdb.launch.data_directory import DirectoryError
+from psdb.recovery.held_segments import HeldSegments
 from psdb_base.documents.values import Document
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_store.errors import StorageDamagedError
@@ -85,17 +86,23 @@ class Source(Struct, frozen=True):
         return None
 
 
-def sources_in(directories: Iterable[str]) -> list[Source]:
-    """Return the members in some data directories, each of a server or of `psdb up`."""
+@contextmanager
+def sources_in(directories: Iterable[str]) -> Iterator[list[Source]]:
+    """Yield the members in some data directories, each of a server or of `psdb up`.
+
+    Until the exit, they keep the entries that their servers trim.
+    """
     found: dict[Path, Source] = {}
-    for directory in map(Path, directories):
-        kind = data_directory.kind_of(directory)
-        for name in data_directory.member_names(directory, kind):
-            path = directory / name
-            is_running = is_locked(str(path / LOCK_NAME))
-            source = Source(data_directory.DISK, str(path), is_running, kind == "one process")
-            found[path.resolve()] = source
-    return list(found.values())
+    with ExitStack() as stack:
+        for directory in map(Path, directories):
+            kind = data_directory.kind_of(directory)
+            for name in data_directory.member_names(directory, kind):
+                path = directory / name
+                disk = HeldSegments(str(path))
+                stack.callback(disk.release)
+                is_running = is_locked(str(path / LOCK_NAME))
+                found[path.resolve()] = Source(disk, str(path), is_running, kind == "one process")
+        yield list(found.values())
 
 
 def oldest_first(sources: Iterable[Source]) -> list[Source]:
@@ -134,15 +141,7 @@ class Entries:
         return self.end.index - self._base.index
 
     def __iter__(self) -> Iterator[bytes]:
-        """Raises DirectoryError if a running server has trimmed or rolled back the entries."""
-        line, reason = b"", "its last entries were rolled back"
-        try:
-            for line in islice(self._read(), len(self)):
-                yield line
-        except (StorageDamagedError, FileNotFoundError) as error:
-            reason = _reason(error)
-        if line != self.last:  # the hash chain vouches for the others
-            raise DirectoryError(f"the journal changed while it was read: {reason}")
+        return repeated_pass(self._read(), len(self), self.last)
 
     def first(self, count: int) -> Entries:
         return self if count >= len(self) else Entries(self._base, lambda: islice(self, count))
@@ -154,6 +153,21 @@ class Entries:
         return Entries(
             self._base, lambda: takewhile(lambda line: history.entry_times(line)[0] < at, self)
         )
+
+
+def repeated_pass(lines: Iterable[bytes], count: int, last: bytes) -> Iterator[bytes]:
+    """Yield the `count` entries that an earlier pass has found, which ended with `last`.
+
+    Raises DirectoryError if a running server has replaced them.
+    """
+    line, reason = b"", "its last entries were rolled back"
+    try:
+        for line in islice(lines, count):
+            yield line
+    except (StorageDamagedError, FileNotFoundError) as error:
+        reason = _reason(error)
+    if line != last:  # the hash chain vouches for the others
+        raise DirectoryError(f"the journal changed while it was read: {reason}")
 
 
 def _reason(error: StorageDamagedError | FileNotFoundError) -> str:

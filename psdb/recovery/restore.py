@@ -68,8 +68,16 @@ def restore(
         if Path(other).resolve().is_relative_to(target.resolve()):
             raise DirectoryError(f"{other} is inside {target}; restore into another directory")
     work = Restore(world, DISK, directory, print_line)
-    asyncio.run(work.prepare(sources_in(replay_from), until))
-    work.place(placement)
+    with sources_in(replay_from) as sources:
+        asyncio.run(work.prepare(sources, until))
+        work.place(placement)
+        return _write(world, work, target, placement, inputs)
+
+
+def _write(
+    world: World, work: Restore, target: Path, placement: Placement, inputs: list[str]
+) -> int:
+    """Fill the target with a prepared restore of the directories `inputs`, and say how to start."""
     ownership.preserve(str(target))
     if not (target / RESTORING).exists():
         backup_files.create_empty(target)

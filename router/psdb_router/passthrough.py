@@ -33,7 +33,7 @@ from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 from psdb_world.futures import gather
 
 _DESTRUCTIVE: Final = names_where(lambda row: row.statements and row.op != "insert")
-"""The subrequests whose log entries name the client's command, for `psdb journal`."""
+"""The requests whose log entries name the client's command, for `psdb journal` and `psdb undo`."""
 _EVALUATING: Final = names_where(
     lambda row: row.is_query or any(field.name == "let" for field in row.fields)
 )
@@ -172,7 +172,8 @@ class Passthrough:
     ) -> Message:
         """Encode a subrequest, which may then be sent to several shards."""
         command, name = {**command, "$db": db}, next(iter(command))
-        if self._name and name in _DESTRUCTIVE and self.op.transaction is None:
+        is_mixed = name == "insert" and next(iter(self.body)) in _DESTRUCTIVE  # a `bulkWrite`
+        if self._name and (name in _DESTRUCTIVE or is_mixed) and self.op.transaction is None:
             command["$client"] = {"command": self._name}
         if name in _EVALUATING:  # a view can read the time even if the command does not
             command |= self.query.runtime_constants

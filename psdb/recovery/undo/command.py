@@ -18,6 +18,7 @@ finishes an interrupted undo, and changes nothing after a finished one.
 from __future__ import annotations
 
 import argparse
+import sqlite3
 import sys
 from collections.abc import Sequence
 from contextlib import closing
@@ -55,10 +56,20 @@ def run(options: argparse.Namespace) -> int:
     options.dbpath = options.dbpath or ["psdb-data"]
     if options.name is None:
         _refuse_flags(options, _UNDO_FLAGS, "needs the NAME of an operation")
-        return _list(sources_in(options.dbpath), options)
+        with sources_in(options.dbpath) as sources:
+            return _list(sources, options)
     _refuse_flags(options, _LISTING_FLAGS, "applies only to the list; omit it, or the NAME")
     names.time_in(options.name)
-    sources = sources_in(options.dbpath)
+    try:
+        with sources_in(options.dbpath) as sources:
+            return _undo(sources, options)
+    except sqlite3.OperationalError as error:
+        raise ValueError(
+            f"a temporary file has failed ({error}); set TMPDIR to a directory with more room"
+        ) from error
+
+
+def _undo(sources: list[Source], options: argparse.Namespace) -> int:
     with server.connected(options, sources) as (client, connection):
         logs, mistake, losses = _read(sources, options.name, options.backup)
         with closing(losses):
@@ -167,7 +178,11 @@ class _Undo:
         self, client: MongoClient[Any], mistake: Mistake, losses: Losses, *, has_backup: bool
     ) -> None:
         self._client, self._mistake, self._losses = client, mistake, losses
-        self._rebuilt = [Rebuilding(client, mistake, dropped) for dropped in losses.dropped]
+        # An empty collection in their place would only take the name from an undo with a backup.
+        self._lost = list(filter(losses.is_lost, losses.dropped))
+        self._rebuilt = [
+            Rebuilding(client, mistake, one) for one in losses.dropped if one not in self._lost
+        ]
         at = mistake.operation.at
         present = {uuid: mistake.present_name(ns, at) for uuid, ns in mistake.written.items()}
         self._indexes = [
@@ -180,7 +195,8 @@ class _Undo:
                 self._indexes += [(one.returned_as, spec) for spec in one.indexes]
         found = {uuid: targets.existing(client, ns) for uuid, ns in present.items()}
         self._writer, self._changes = Writer(client, found), partial(losses.changes, found)
-        self._names = mistake.written | {
+        self._names = mistake.written | {one.uuid: one.ns for one in self._lost}
+        self._names |= {
             one.dropped.uuid: one.dropped.ns if one.returned_as else one.free_name()
             for one in self._rebuilt
         }
@@ -204,6 +220,8 @@ class _Undo:
         self._total = tally.total
         for one in self._rebuilt:
             say(one.describe())
+        for dropped in self._lost:
+            say(f"{dropped.ns}: cannot return, because its definition has no history")
         tally.print(with_examples=True)
         for ns, spec in self._indexes:
             say(rebuilding.describe_index(ns, spec))
@@ -230,4 +248,6 @@ class _Undo:
                     one.run(self._losses.changes([one.dropped.uuid]), report)
             for ns, spec in self._indexes:
                 rebuilding.restore_index(self._client, ns, spec, report)
+            if self._mistake.has_continued():
+                report.fail("The command was still running. Repeat the undo when it has ended.")
         return report

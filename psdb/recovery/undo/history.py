@@ -136,8 +136,6 @@ def _logged(
                 order = ((one.operation or at) << 64 | number).to_bytes(16)
                 texts = bytes(one.k), bytes(one.before), bytes(one.o), bytes(one.diff)
                 yield uuid, one.rid, index, order, one.op, one.by or entry.by, *texts
-    if log.gap:
-        raise ValueError(f"the journal cannot be read: {log.gap}")
 
 
 def _steps(effects: Iterable[_Row]) -> Iterator[Step]:

@@ -133,6 +133,10 @@ class Losses:
         )
         return bool(self._table.execute("SELECT 1 FROM documents WHERE steps > 1").fetchone())
 
+    def is_lost(self, dropped: Dropped) -> bool:
+        """Return whether neither its definition nor any of its documents has a history."""
+        return dropped.options is None and not any(self.changes([dropped.uuid]))
+
     def changes(self, collections: Iterable[bytes]) -> Iterator[Change]:
         """Yield the changes of some collections in the order in which to reverse them."""
         uuids = ", ".join(f"x'{uuid.hex()}'" for uuid in collections)

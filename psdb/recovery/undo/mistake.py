@@ -87,6 +87,7 @@ class Mistake:
         self.catalog: list[CatalogEffect] = []
         self.is_transaction = False
         self.is_partial = any(map(self._may_lack_entries, logs))
+        self._logs = logs
         self._coordinated = [change for log in logs for change in log.changes]
         for log in logs:
             self._read(log)
@@ -105,11 +106,23 @@ class Mistake:
         seconds, increment = map(int, mark.split(b":"))
         return scope == log.name and log.first_at > (seconds << 32 | increment)
 
+    def has_continued(self) -> bool:
+        """Return whether the command has logged more, as it does if it outlives its client."""
+        return any(
+            Command.of_entry(entry := LogEntry.parse(line), log) == self.operation.command
+            and bool(entry.effects)
+            for log in self._logs
+            for line in filter(self._is_marked, log.later_lines())
+        )
+
+    def _is_marked(self, line: bytes) -> bool:
+        mark = self.operation.command.mark
+        return mark in line or mark == command_name(line)
+
     def _read(self, log: MemberLog) -> None:
         command, is_undecided = self.operation.command, False
         for line in log.lines():
-            is_marked = command.mark in line or command.mark == command_name(line)
-            if not is_marked and _CATALOG_EFFECT not in line:
+            if not self._is_marked(line) and _CATALOG_EFFECT not in line:
                 continue
             entry = LogEntry.parse(line)
             is_own = Command.of_entry(entry, log) == command
@@ -148,6 +161,10 @@ class Mistake:
         elif is_own and one.verb == "dropIndexes":
             self.dropped_indexes[one.effect.uuid, one.change["index"]] = one
 
+    def last_creation(self, ns: str) -> CatalogEffect | None:
+        found = (one for one in reversed(self.catalog) if one.effect.ns == ns)
+        return next((one for one in found if one.verb == "create"), None)
+
     def present_name(self, ns: str, since: int) -> str:
         """Return the name that a collection has now, given the one that it had at a cluster time.
 
@@ -158,9 +175,22 @@ class Mistake:
             if one.at >= since and one.effect.ns == ns and one.effect.by not in AUTOMATIC:
                 if one.verb == "renameCollection":
                     ns = one.change["to"]
-                elif one.verb == "drop" and not is_staging(ns):
+                elif one.verb == "drop" and not (is_staging(ns) or self._has_migrated(one)):
                     ns = one.moved_to or staging_namespace(ns, one.effect.uuid)
         return ns
+
+    def _has_migrated(self, drop: CatalogEffect) -> bool:
+        """Return whether another shard keeps the collection, as after a `movePrimary`.
+
+        Under `--mongodb-version 7.0`, that logs the drop of the original as a client's.
+        """
+        last_verbs = {
+            one.log: one.verb
+            for one in self.catalog
+            if one.at < drop.at and one.effect.uuid == drop.effect.uuid and one.log is not drop.log
+        }
+        is_kept = any(verb != "drop" for verb in last_verbs.values())
+        return is_kept and not outermost(self._coordinated, drop.at, drop.effect.ns)
 
 
 def _check_writable(effect: Effect) -> None:

@@ -55,8 +55,12 @@ class Rebuilding:
         )
         staging = staging_namespace(dropped.ns, dropped.uuid)
         self._staging = Target(staging, targets.may_skip_validation(client, staging))
-        present = mistake.present_name(staging, dropped.at)
-        self.returned_as = "" if present == staging else present
+        created = mistake.last_creation(staging)
+        present = mistake.present_name(staging, created.at if created else dropped.at)
+        # Without the backup, an earlier undo did not know the options. Few can be added later.
+        has_options = bool(_without_expiry(self._definition).options)
+        self._starts_anew = bool(has_options and created and not created.change["options"])
+        self.returned_as = "" if present == staging or self._starts_anew else present
         if self._definition.is_view:
             self.returned_as = self.free_name() if self._is_taken(self.free_name()) else ""
 
@@ -130,7 +134,7 @@ class Rebuilding:
         wanted = replace(_without_expiry(self._definition), name=self._staging.name)
         # A capped collection exceeds its limits after they were lowered, until the next insert.
         loading = definitions.without_eviction(wanted) if wanted.is_capped else wanted
-        if wanted.is_time_series:  # its measurements have no key by which to continue
+        if self._starts_anew or wanted.is_time_series:  # measurements have no key to continue by
             self._run({"drop": wanted.name})
         present = targets.look_up(self._client, self._staging.ns)
         if present is None:

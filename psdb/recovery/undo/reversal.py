@@ -16,6 +16,7 @@ from psdb_base.documents.order import identical
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.limits import DOCUMENT_BYTES_MAX
+from psdb_base.mongodb_versions import Version
 
 CONDITION_FAILED: Final = 40228
 """The error of an update whose document has changed: `$replaceWith` has not received an object."""
@@ -116,10 +117,13 @@ def _only(document: Document, names: list[str]) -> Document:
 # -- statements ------------------------------------------------------------------------------------
 
 
-def statement(reversal: Reversal, *, by_field: bool, is_isolated: bool) -> tuple[str, bytes]:
+def statement(
+    reversal: Reversal, version: Version, *, by_field: bool, is_isolated: bool
+) -> tuple[str, bytes]:
     """Return the name of the command that writes a reversal, and its statement as BSON.
 
     Args:
+        version: That of MongoDB which the server presents.
         by_field: An update depends only on the fields that it changes, so that it succeeds while
             clients keep writing others. Unlike a replacement, it appends the fields that it adds.
         is_isolated: The read belongs to the same transaction, which makes the condition redundant.
@@ -128,14 +132,15 @@ def statement(reversal: Reversal, *, by_field: bool, is_isolated: bool) -> tuple
     if present is None:
         assert target is not None
         return "insert", target
-    query, is_unchanged = _key_filter(change, present), _is_identical("$$ROOT", decode(present))
+    query = _key_filter(change, present)
+    is_unchanged = _is_identical("$$ROOT", decode(present), version)
     if target is None:
         return "delete", encode({"q": query | {"$expr": is_isolated or is_unchanged}, "limit": 1})
     stages: list[Document] = [{"$replaceWith": {"$literal": decode(target)}}]
     if is_isolated:
         return "update", encode({"q": query, "u": stages})
     if by_field or max(len(present), len(target)) > _WHOLE_BYTES_MAX:
-        is_unchanged, stages = _field_update(*changed_fields(reversal))
+        is_unchanged, stages = _field_update(*changed_fields(reversal), version)
     # In the filter, the condition would not show which statement of a batch has failed it.
     guard = {"$replaceWith": {"$cond": [is_unchanged, "$$ROOT", None]}}
     return "update", encode({"q": query, "u": [guard, *stages]})
@@ -148,7 +153,9 @@ def _key_filter(change: Change, raw: bytes) -> Document:
     return {path: {"$eq": None if value is MISSING else value} for path, value in values.items()}
 
 
-def _field_update(present: Document, earlier: Document) -> tuple[Document, list[Document]]:
+def _field_update(
+    present: Document, earlier: Document, version: Version
+) -> tuple[Document, list[Document]]:
     """Return a condition and a pipeline. Update operators cannot name `a.b` or `$a` as a field."""
     names = list(present | earlier)
     found = {str(number): {"$getField": {"$literal": name}} for number, name in enumerate(names)}
@@ -159,16 +166,19 @@ def _field_update(present: Document, earlier: Document) -> tuple[Document, list[
         if name not in earlier
     ]
     stages.append({"$replaceWith": {"$mergeObjects": ["$$ROOT", {"$literal": earlier}]}})
-    return _is_identical(found, expected), stages
+    return _is_identical(found, expected, version), stages
 
 
-def _is_identical(expression: object, expected: Document) -> Document:
+def _is_identical(expression: object, expected: Document, version: Version) -> Document:
     """Return the closest expression to a comparison of bytes.
 
     `$eq` alone takes 1 for 1.0, and under a collation "a" for "A". A binary collation would keep
-    the statement from using the collection's `_id` index.
+    the statement from using the collection's `_id` index, but a hash ignores the collation. It
+    takes a long for an equal double, unless Extended JSON spells out the types.
     """
-    signature = ["$$one", {"$bsonSize": "$$one"}, {"$toHashedIndexKey": "$$one"}]
+    typed = {"$serializeEJSON": {"input": "$$one", "relaxed": False}}
+    hashed = typed if version >= Version.V8_3 else "$$one"
+    signature = ["$$one", {"$bsonSize": "$$one"}, {"$toHashedIndexKey": hashed}]
     sides = [
         {"$let": {"vars": {"one": side}, "in": signature}}
         for side in (expression, {"$literal": expected})

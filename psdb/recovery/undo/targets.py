@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Any
+from typing import Any, NamedTuple
 
 from bson.datetime_ms import DatetimeMS
 from msgspec import Struct
@@ -15,6 +15,31 @@ from psdb_base import collection_definitions
 from psdb_base.collection_definitions import Definition
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_query.filters.filter import Filter
+from psdb_store.indexes.collations import compile_collation
+from psdb_store.indexes.kinds import compile_partial
+
+
+class Lifetime(NamedTuple):
+    """The rule of a TTL index, or of a clustered collection with `expireAfterSeconds`."""
+
+    path: str
+    seconds: float
+    partial: Filter | None = None
+
+    @classmethod
+    def of(cls, spec: Document) -> Lifetime:
+        lifetime = cls(next(iter(spec["key"])), float(spec["expireAfterSeconds"]))
+        if "partialFilterExpression" not in spec:
+            return lifetime
+        collation = compile_collation(spec.get("collation"))
+        return lifetime._replace(partial=compile_partial(spec, collation))
+
+    def has_ended(self, document: Document) -> bool:
+        if self.partial is not None and not self.partial.matches(document, {}):
+            return False
+        horizon_ms = (time.time() - self.seconds) * 1000
+        return any(int(date) <= horizon_ms for date in _dates(document, self.path.split(".")))
 
 
 class Target(Struct, frozen=True):
@@ -22,13 +47,12 @@ class Target(Struct, frozen=True):
 
     Attributes:
         skips_validation: Its validator is bypassed, since an earlier version may not satisfy it.
-        lifetimes: The fields of its TTL indexes, each with `expireAfterSeconds`.
         obstacle: Why it cannot receive any.
     """
 
     ns: str
     skips_validation: bool = False
-    lifetimes: tuple[tuple[str, float], ...] = ()
+    lifetimes: tuple[Lifetime, ...] = ()
     obstacle: str = ""
 
     @property
@@ -40,22 +64,18 @@ class Target(Struct, frozen=True):
         return self.ns.partition(".")[2]
 
     def checked(self, reversal: Reversal) -> Reversal:
-        """Return a reversal, or its refusal if it would cost the collection a present document."""
+        """Return a reversal, or its refusal if the collection would not keep the result."""
         if self.obstacle:
             return reversal.refused(self.obstacle) if reversal.change.before else reversal
         _, present, target, _ = reversal
-        if self.lifetimes and present and target:
-            if self._has_expired(target) and not self._has_expired(present):
+        if self.lifetimes and target and self._has_expired(target):
+            if not (present and self._has_expired(present)):
                 return reversal.refused("a TTL index would delete the earlier version")
         return reversal
 
     def _has_expired(self, raw: bytes) -> bool:
-        document, now_ms = bson_codec.decode(raw), time.time() * 1000
-        return any(
-            int(date) + seconds * 1000 <= now_ms
-            for path, seconds in self.lifetimes
-            for date in _dates(document, path.split("."))
-        )
+        document = bson_codec.decode(raw)
+        return any(lifetime.has_ended(document) for lifetime in self.lifetimes)
 
 
 def _dates(value: Any, path: list[str]) -> list[DatetimeMS]:
@@ -86,11 +106,8 @@ def existing(client: MongoClient[Any], ns: str) -> Target:
         return Target(ns, obstacle="the collection was dropped since; undo that first")
     if found.is_capped:
         raise ValueError(f"writes to the capped collection {ns} cannot be undone")
-    lifetimes = tuple(
-        (next(iter(spec["key"])), float(spec["expireAfterSeconds"]))
-        for spec in found.indexes.values()
-        if "expireAfterSeconds" in spec
-    )
+    specs = [found.options | {"key": {"_id": 1}}, *found.indexes.values()]
+    lifetimes = tuple(Lifetime.of(spec) for spec in specs if "expireAfterSeconds" in spec)
     return Target(ns, may_skip_validation(client, ns), lifetimes)
 
 

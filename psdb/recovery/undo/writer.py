@@ -25,6 +25,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code
 from psdb_base.limits import DOCUMENT_BYTES_MAX
+from psdb_base.mongodb_versions import Version
 from psdb_server.declarations.table import DECLARATIONS
 
 T = TypeVar("T")
@@ -48,6 +49,7 @@ class Writer:
 
     def __init__(self, client: MongoClient[Any], targets: Mapping[bytes, Target]) -> None:
         self._client, self._targets = client, targets
+        self._version = Version(client.admin.command("hello")["maxWireVersion"])
 
     def preview(
         self, changes: Iterable[Change], session: ClientSession | None = None
@@ -209,7 +211,7 @@ class Writer:
         """Write reversals in order. Yield those of each command, with its reply."""
         is_isolated = session is not None
         rows = (
-            (one, *statement(one, by_field=by_field, is_isolated=is_isolated))
+            (one, *statement(one, self._version, by_field=by_field, is_isolated=is_isolated))
             for one in reversals
             if one.writes
         )

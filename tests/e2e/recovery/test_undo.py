@@ -5,10 +5,11 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from bson import Decimal128, Int64, Timestamp
-from pymongo import DeleteOne, InsertOne, UpdateOne
+from pymongo import DeleteOne, InsertOne, MongoClient, UpdateOne
 
 from psdb.recovery.undo import rebuilding, writer
 from psdb_base.documents.repeated_names import RepeatedName
+from psdb_base.encoding.bson_codec import encode
 from support.backup_kit import good
 from support.backup_kit import psdb as tool
 from support.slices import long
@@ -118,6 +119,53 @@ def test_the_write_checks_the_conditions_itself(site, db, monkeypatch):
     assert [one["a"] for one in db.o.find()] == ["old", "old", "NEW", "old"]
     assert db.o.find_one(1)["b"] == 2
     assert sorted(one["_id"] for one in site.reported(name)) == [2, 3]
+
+
+@pytest.mark.parametrize(
+    ("mistaken", "later"),
+    [(1.0, Int64(1)), long([0.0], [-0.0]), long({"x": Decimal128("1.0")}, {"x": Decimal128("1")})],
+)
+def test_the_write_tells_equal_numbers_apart(site, db, monkeypatch, mistaken, later):
+    db.o.insert_many({"_id": name, "a": "old", "b": mistaken} for name in "ab")
+    db.o.update_many({}, {"$set": {"a": mistaken}})
+    name, write = site.last(db), writer.write
+
+    def write_after_another_client(*arguments):
+        monkeypatch.undo()
+        for field in "ab":
+            db.o.update_one({"_id": field}, {"$set": {field: later}})
+        return write(*arguments)
+
+    monkeypatch.setattr(writer, "write", write_after_another_client)
+    assert site.undo(name)[0] == 1
+    expected = {"_id": "a", "a": later, "b": mistaken}, {"_id": "b", "a": "old", "b": later}
+    assert stored(db.o) == list(map(encode, expected))
+
+
+@pytest.mark.long
+def test_a_command_that_is_still_running_is_not_reported_as_undone(site, db, monkeypatch):
+    if site.topology in ("psdb.open", "standalone"):
+        pytest.skip("it needs a client with unused sessions, and retryable writes")
+    db.o.insert_many({"_id": n, "v": 0} for n in range(4))
+    before, write = stored(db.o), writer.write
+    statements = [{"q": {"_id": n}, "u": {"$inc": {"v": 1}}} for n in range(4)]
+    with MongoClient(site.uri) as client, client.start_session() as session:
+        # The entries of a retryable write belong together, also if they come from two attempts.
+        def attempt(count):
+            options = {"txnNumber": Int64(1), "session": session}
+            client[db.name].command("update", "o", updates=statements[:count], **options)
+
+        def write_after_its_end(*arguments):
+            monkeypatch.undo()
+            attempt(4)
+            return write(*arguments)
+
+        attempt(2)
+        monkeypatch.setattr(writer, "write", write_after_its_end)
+        code, said = site.undo(name := site.last(db))
+    assert (code, "still running" in said) == (1, True), said
+    site.undone(name)
+    assert stored(db.o) == before
 
 
 def test_inserted_documents_are_removed_if_unchanged(site, db):
@@ -308,6 +356,18 @@ def test_an_update_is_not_reversed_into_expiry(site, db):
     db.o.create_index("at", expireAfterSeconds=0)
     assert site.undo(name)[0] == 1
     assert [one["_id"] for one in db.o.find({"at": {"$gt": now + timedelta(days=8)}})] == [-1]
+
+
+def test_expiry_is_judged_by_the_filter_of_a_partial_index(site, db):
+    old = datetime.now(UTC) - timedelta(days=9)
+    db.o.insert_many({"_id": n, "at": old, "is_trial": n % 2 == 1} for n in range(4))
+    db.o.delete_many({"_id": {"$gte": 2}})
+    db.o.update_many({}, {"$set": {"is_trial": False, "v": 1}})
+    db.o.create_index("at", expireAfterSeconds=60, partialFilterExpression={"is_trial": True})
+    for (name, *_), expiring in zip(site.rows(db), (3, 1), strict=True):
+        assert site.undo(name)[0] == 1
+        assert [one["_id"] for one in site.reported(name)] == [expiring]
+    assert [one["_id"] for one in db.o.find({"is_trial": False})] == [0, 1, 2]
 
 
 def test_special_collections_are_refused(site, db):

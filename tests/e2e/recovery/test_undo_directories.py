@@ -10,6 +10,7 @@ import pytest
 
 import psdb
 from psdb.launch import listeners
+from psdb_store.log import history
 from support import tls_kit
 from support.backup_kit import good
 from support.backup_kit import psdb as tool
@@ -150,6 +151,8 @@ def short(tmp_path):
     """A directory whose journal lacks its first three documents, and a backup that has them."""
     with psdb.open(tmp_path / "original") as client:
         client.shop.o.create_index("v")
+        client.other.create_collection("capped", capped=True, size=4096).insert_one({"_id": 0})
+        client.other.create_collection("view", viewOn="capped")
     insert(tmp_path / "original", range(3))
     good("backup", str(tmp_path / "first"), "--dbpath", str(tmp_path / "original"))
     good("restore", str(tmp_path / "first"), "--dbpath", str(tmp_path / "data"))
@@ -185,6 +188,71 @@ def test_a_backup_supplies_what_the_journal_lacks(short, tmp_path, mistake):
 
 
 @pytest.mark.long
+def test_a_backup_supplies_the_definitions_that_an_earlier_undo_lacked(short, tmp_path):
+    db = short.client.other
+    db.capped.insert_one({"_id": 1})
+    before = stored(db.capped), db.capped.options(), db.view.options()
+    short.client.drop_database(db)
+    name = short.last(db)
+    assert short.undo(name)[0] == 1
+    assert db.list_collection_names() == ["capped"]
+    for _ in range(2):
+        short.undone(name, "--backup", str(tmp_path / "backup"))
+        assert (
+            stored(db.capped_restored),
+            db.capped_restored.options(),
+            db.view.options(),
+        ) == before
+        assert "capped_restored2" not in db.list_collection_names()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command", ["journal", "restore", "undo"])
+def test_a_server_may_trim_its_journal_meanwhile(tmp_path, monkeypatch, command):
+    with deployed(tmp_path / "data", "standalone", "--oplogSize", "4") as site:
+        db, entries_after = site.client.shop, history.entries_after
+        lose(db)
+        name, (first,) = site.last(db), site.path.glob("journal/*.jsonl")
+        until = good("journal", str(site.path)).splitlines()[1].split()[0]
+
+        def trim_after_a_pass(*arguments):
+            yield from entries_after(*arguments)
+            while first.exists():
+                db.large.insert_one({"text": "x" * 1_000_000})
+                site.client.admin.command("fsync")
+
+        monkeypatch.setattr(history, "entries_after", trim_after_a_pass)
+        if command == "journal":
+            assert until in good("journal", str(site.path))
+        elif command == "undo":
+            site.undone(name)
+            assert len(stored(db.o)) == 5
+        else:
+            new = tmp_path / "new"
+            good("restore", f"--dbpath={new}", f"--replayFrom={site.path}", f"--until={until}")
+            with deployed(new, "standalone") as restored:
+                assert len(stored(restored.client.shop.o)) == 5
+        assert not first.exists()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("version", ["7.0", "8.0"])
+def test_a_server_that_presents_an_older_version(tmp_path, version):
+    with deployed(tmp_path / "data", "two shards", "--mongodb-version", version) as site:
+        db = site.client.shop
+        db.o.insert_many({"_id": n, "v": 0} for n in range(3))
+        before = stored(db.o)
+        db.o.update_many({}, {"$inc": {"v": 1}})
+        name, primary = site.last(db), site.client.config.databases.find_one("shop")["primary"]
+        other = "shard1" if primary == "shard0" else "shard0"
+        site.client.admin.command("movePrimary", "shop", to=other)
+        site.undone(name)
+        assert stored(db.o) == before
+        db.o.drop()
+        assert "dropped since" in site.undo(name)[1]
+
+
+@pytest.mark.long
 def test_the_backup_of_another_deployment_is_refused(short, tmp_path):
     insert(tmp_path / "other", range(3))
     good("backup", str(tmp_path / "foreign"), "--dbpath", str(tmp_path / "other"))
@@ -215,6 +283,7 @@ def test_a_restore_needs_no_backup(tmp_path, topology):
         assert sorted(stored(site.client.shop.o)) == before
 
 
+@pytest.mark.long
 def test_a_restore_names_what_it_lacks(short, tmp_path):
     new = f"--dbpath={tmp_path / 'new'}"
     for flags, message in (((), "name a BACKUP"), ((f"--replayFrom={short.path}",), "beginning")):

@@ -8,7 +8,7 @@ import random
 from contextlib import suppress
 
 import pytest
-from bson import Decimal128, Int64, Timestamp
+from bson import DatetimeMS, Decimal128, Int64, Timestamp
 from pymongo import DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne
 from pymongo.errors import OperationFailure
 
@@ -19,6 +19,8 @@ from support.undo_kit import deployed, move, spread, stored
 
 IDS = 40
 VALUES = (0, 1, 1.0, Int64(1), -0.0, Decimal128("1.0"), "a", None, [1, [2]], {"x": Timestamp(0, 0)})
+TWINS = (1.0, Int64(1))
+"""Equal values of one size, which only their type tells apart."""
 EXISTS = ""
 """Stands for the document itself among the names of its fields."""
 
@@ -34,10 +36,10 @@ def site(request, tmp_path_factory):
 
 def document(rng, identifier):
     fields = {name: rng.choice(VALUES) for name in rng.sample("abcd", rng.randrange(5))}
-    return {"_id": identifier, "k": identifier, **fields}
+    return {"_id": identifier, "k": identifier, "twin": TWINS[0], **fields}
 
 
-def write(rng, *, is_wide=False):
+def write(rng, *, is_wide=False, **namespace):
     one, name = rng.randrange(IDS), rng.choice("abcd")
     many = {"k": {"$mod": [rng.randint(1, 4) if is_wide else IDS // 2, 0]}}
     update = rng.choice(
@@ -49,7 +51,7 @@ def write(rng, *, is_wide=False):
             [{"$project": {name: 1, "k": 1}}],
         ]
     )
-    wide = [UpdateMany(many, update)] * 3 + [DeleteMany(many)]
+    wide = [UpdateMany(many, update, **namespace)] * 3 + [DeleteMany(many, **namespace)]
     narrow = [
         InsertOne(document(rng, one)),
         UpdateOne({"k": one}, update),
@@ -95,7 +97,7 @@ def test_each_field_returns_or_is_reported(site, seed, monkeypatch):
     for _ in range(2):
         run(db.o, [write(rng) for _ in range(10)])
         migrate(rng, db.o) if is_sharded else None
-    db.o.replace_one({"k": 0}, {"_id": 0, "k": 0, "first": 1}, upsert=True)
+    db.o.replace_one({"k": 0}, {"_id": 0, "k": 0, "first": 1, "at": DatetimeMS(0)}, upsert=True)
     before, is_transaction = fields(db.o), site.topology != "standalone" and seed % 3 == 2
     update = UpdateMany({"k": 0}, {"$inc": {"first": 1}})
     if is_transaction:
@@ -103,11 +105,19 @@ def test_each_field_returns_or_is_reported(site, seed, monkeypatch):
             db.o.bulk_write([update], session=session)
             db.o.bulk_write([write(rng, is_wide=True), write(rng, is_wide=True)], session=session)
             db.o.insert_one(document(rng, IDS), session=session)
+    elif seed % 3 == 1:  # one command with several kinds of writes
+        ns = {"namespace": db.o.full_name}
+        inserts = [InsertOne(document(rng, n), **ns) for n in (-1, IDS)]
+        update = UpdateMany({"k": 0}, {"$inc": {"first": 1}}, **ns)
+        site.client.bulk_write([*inserts, update, write(rng, is_wide=True, **ns)])
     else:  # one command, whose statements may change one document repeatedly
         first = write(rng, is_wide=True)
         more = [one for one in (update, write(rng, is_wide=True)) if type(one) is type(first)]
         db.o.bulk_write([*more, first])
     after, name = fields(db.o), site.last(db)
+    expiring = {0} if seed % 4 == 1 else set()  # in the earlier version, but not in the present one
+    if expiring:
+        db.o.create_index("at", expireAfterSeconds=0, partialFilterExpression={"first": 1})
     run(db.o, [write(rng) for _ in range(rng.choice((1, 8)))])
     migrate(rng, db.o) if is_sharded else None
 
@@ -118,7 +128,8 @@ def test_each_field_returns_or_is_reported(site, seed, monkeypatch):
     def send_after_another_client(*arguments):
         if not is_transaction:  # that client would wait for the transaction's locks
             earlier = fields(db.o)
-            run(db.o, [write(rng) for _ in range(3)])
+            retyping = UpdateMany({"k": {"$mod": [7, 0]}}, {"$set": {"twin": TWINS[1]}})
+            run(db.o, [retyping, *(write(rng) for _ in range(3))])
             later = fields(db.o)
             changed = differences(earlier, later)
             raced.update(identifier for identifier, _ in changed)
@@ -132,7 +143,9 @@ def test_each_field_returns_or_is_reported(site, seed, monkeypatch):
     now, affected = fields(db.o), differences(before, after)
     reported = {one["_id"]: one for one in site.reported(name)}
     whole = {identifier for identifier, field in affected if field == EXISTS}
-    assert code == bool(reported) or (code == 1 and (IDS, EXISTS) in now), said
+    inserted = {identifier for identifier in whole if (identifier, EXISTS) not in before}
+    remaining = {identifier for identifier in inserted if (identifier, EXISTS) in now}
+    assert code == bool(reported or remaining), said
     for place in differences(expected, now):
         assert place in affected, f"{place} was not the mistake's"
         assert now.get(place) == before.get(place)
@@ -141,13 +154,14 @@ def test_each_field_returns_or_is_reported(site, seed, monkeypatch):
         identifier = place[0]
         if identifier not in raced and (identifier, EXISTS) in before:
             assert now.get(place) == before.get(place) or identifier in reported, place
-            has_stayed = start.get(place) == after.get(place) and identifier not in whole
+            has_stayed = start.get(place) == after.get(place) and identifier not in whole | expiring
             if has_stayed and (identifier, EXISTS) in start and not is_transaction:
                 assert now.get(place) == before.get(place), place
     for identifier, version in reported.items():
         assert {(identifier, field) for field in (EXISTS, *version)} == {
             place for place in before if place[0] == identifier
         }
+    assert not (expiring and db.o.find_one({"first": 1, "at": {"$exists": True}}))
     if is_transaction and code:
         assert now == start
     if not raced:
