@@ -123,14 +123,19 @@ class Rebuilding:
             ns = self.dropped.ns
             self._fill(Target(ns), changes, report)
         else:
-            self._build(changes, report)
+            failures = self._complete(self._build(changes, report))
             ns = self._publish()
+            for db, command, reason in failures:
+                name = ns if db == "admin" else ns.partition(".")[2]
+                final = command | {next(iter(command)): name}
+                report.fail(f"{reason}; this has failed: {shell_command(db, final)}")
         report.note(f"{self.dropped.ns} has returned" + f" as {ns}" * (ns != self.dropped.ns))
         expiring = _expiry_commands(replace(self._definition, name=ns.partition(".")[2]))
         for command in expiring:
             report.note(_expiry_note(self._db, command))
 
-    def _build(self, changes: Iterable[Change], report: Report) -> None:
+    def _build(self, changes: Iterable[Change], report: Report) -> list[tuple[str, Document]]:
+        """Create and fill the staging collection. Return the commands that remain, by database."""
         wanted = replace(_without_expiry(self._definition), name=self._staging.name)
         # A capped collection exceeds its limits after they were lowered, until the next insert.
         loading = definitions.without_eviction(wanted) if wanted.is_capped else wanted
@@ -144,12 +149,23 @@ class Rebuilding:
             self._append(changes, report)
         else:
             self._fill(self._staging, changes, report)
-        for command in definitions.alter_commands(wanted, self._with_search(present, loading)):
-            self._attempt(self._db, command, report)
+        altering = definitions.alter_commands(wanted, self._with_search(present, loading))
+        commands = [(self._db, command) for command in altering]
         if self.dropped.sharding is not None:
             command = {"shardCollection": self._staging.ns, **self.dropped.sharding}
             simple = {"collation": {"locale": "simple"}} if "collation" in wanted.options else {}
-            self._attempt("admin", command | simple, report)
+            commands.append(("admin", command | simple))
+        return commands
+
+    def _complete(self, commands: list[tuple[str, Document]]) -> list[tuple[str, Document, str]]:
+        """Run commands that the documents can do without. Return those that fail, and why."""
+        failures = []
+        for db, command in commands:
+            try:
+                _run(self._client, db, command)
+            except OperationFailure as error:
+                failures.append((db, command, error_summary(error)))
+        return failures
 
     def _with_search(self, present: Definition, wanted: Definition) -> Definition:
         """Add the search indexes that an interrupted undo may have created."""
@@ -184,15 +200,6 @@ class Rebuilding:
 
     def _run(self, command: Document) -> None:
         _run(self._client, self._db, command)
-
-    def _attempt(self, db: str, command: Document, report: Report) -> None:
-        """Run a command that the documents can do without, and report its failure."""
-        try:
-            _run(self._client, db, command)
-        except OperationFailure as error:
-            verb = next(iter(command))
-            final = command | {verb: self.dropped.ns if db == "admin" else self._name}
-            report.fail(f"{error_summary(error)}; this has failed: {shell_command(db, final)}")
 
 
 def describe_index(ns: str, spec: Document) -> str:

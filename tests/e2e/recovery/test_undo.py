@@ -1,11 +1,13 @@
 """`psdb undo` on running deployments: what returns, what is reported, and what is refused."""
 
+import re
 import shlex
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from bson import Decimal128, Int64, Timestamp
+from bson import Decimal128, Int64, Timestamp, json_util
 from pymongo import DeleteOne, InsertOne, MongoClient, UpdateOne
+from pymongo.errors import OperationFailure
 
 from psdb.recovery.undo import rebuilding, writer
 from psdb_base.documents.repeated_names import RepeatedName
@@ -297,6 +299,30 @@ def test_a_dropped_database_returns_beside_a_new_collection(site, db):
     listed = sorted(db.list_collection_names())
     site.undone(name)
     assert sorted(db.list_collection_names()) == listed
+
+
+def test_a_failed_command_is_printed_for_the_returned_collection(site, db, monkeypatch):
+    db.o.insert_one({"k": 1})
+    db.o.create_index("k")
+    if is_sharded := site.topology == "two shards":
+        site.client.admin.command("shardCollection", db.o.full_name, key={"k": 1})
+    db.o.drop()
+    db.o.insert_one({})  # as a running application does
+    run = rebuilding._run
+
+    def refuse_some(client, name, command):
+        if next(iter(command)) in ("createIndexes", "shardCollection"):
+            raise OperationFailure("refused")
+        run(client, name, command)
+
+    monkeypatch.setattr(rebuilding, "_run", refuse_some)
+    code, said = site.undo(site.last(db))
+    for name, command in re.findall(r'SiblingDB\("(.+?)"\).*deserialize\((.*)\)\)', said):
+        site.client[name].command(json_util.loads(command))
+    assert (code, list(db.o.index_information())) == (1, ["_id_"])
+    assert "k_1" in db.o_restored.index_information()
+    if is_sharded:
+        assert site.client.config.collections.find_one(db.o_restored.full_name)["key"] == {"k": 1}
 
 
 @pytest.mark.parametrize("how", ["$out", "rename", "rename from another database"])
