@@ -49,7 +49,10 @@ def test_point_in_time_recovery_of_a_cluster(tmp_path, members):
         original.initiate()
         fill(client)
         good("backup", str(backup), "--uri", original.router.uri)
-        client.shop.o.insert_many({"_id": n, "v": "good"} for n in range(100, 3000))
+        # In order, each change between the shards would wait for a majority.
+        client.shop.o.insert_many(
+            [{"_id": n, "v": "good"} for n in range(100, 3000)], ordered=False
+        )
         client.shop.o.update_many({}, {"$set": {"v": "bad"}})
         client.shop.o.drop()
         old_id = cluster_id(client)
