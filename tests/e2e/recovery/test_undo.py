@@ -240,13 +240,17 @@ def test_a_transaction_is_reversed_wholly_or_not_at_all(site, db, transactions):
 
 
 @pytest.mark.long
-def test_documents_near_the_size_limit(site, db, transactions):
-    db.o.insert_one({"_id": 1, "large": "a" * 9_000_000, "v": 0})
-    before = stored(db.o)
-    for change in ({"v": 1}, {"large": "b" * 9_000_000}):
-        db.o.update_one({}, {"$set": change})
-        site.undone(site.last(db))
-        assert stored(db.o) == before
+@pytest.mark.parametrize("topology", ["one process", "replica set", "two shards"])
+def test_documents_near_the_size_limit(tmp_path, topology):
+    # In the shared deployment, every later test would read these entries several times.
+    with deployed(tmp_path / "data", topology) as site:
+        db = site.client.shop
+        db.o.insert_one({"_id": 1, "large": "a" * 9_000_000, "v": 0})
+        before = stored(db.o)
+        for change in ({"v": 1}, {"large": "b" * 9_000_000}):
+            db.o.update_one({}, {"$set": change})
+            site.undone(site.last(db))
+            assert stored(db.o) == before
 
 
 def test_a_dropped_collection_returns_with_its_definition(site, db):
