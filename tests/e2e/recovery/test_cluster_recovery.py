@@ -192,6 +192,7 @@ def test_an_external_shard_is_used_only_once_it_is_confirmed(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(300)  # it starts two clusters, one from a fresh checkout
 def test_a_cluster_whose_log_has_no_causal_times(tmp_path):
     old, backup = tmp_path / "old", str(tmp_path / "backup")
     release = checkout_of("69fc1042", tmp_path)
