@@ -10,11 +10,19 @@ from bson import DatetimeMS
 from psdb.dashboard.admin.accounts import list_accounts, read_if_authorized, roles_in
 from psdb.dashboard.admin.namespaces import sources_of
 from psdb.dashboard.data.availability import read_part
-from psdb.dashboard.data.queries import collection_of, database_of, parse_field, required_text
+from psdb.dashboard.data.queries import (
+    collection_of,
+    database_of,
+    exact,
+    parse_field,
+    query_of,
+    required_text,
+)
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session, connection_status
 from psdb.tools.transfer.errors import listing
 from psdb_base.documents.values import Document
+from psdb_query.stages.namespaces import foreign_names
 
 T = TypeVar("T")
 
@@ -23,7 +31,7 @@ _LOCKOUT: Final = "You will no longer be able to manage users, or to undo this."
 
 
 def describe(session: Session, request: Document) -> Document:
-    """Return sentences on what depends on the subject of the edit call named in `change`."""
+    """Return sentences on what depends on the subject of the call named in `change`."""
     find = _FINDERS.get(str(request.get("change")))
     if find is None:
         raise BadRequestError(f"change: expected one of {', '.join(_FINDERS)}")
@@ -52,7 +60,7 @@ def _renamed_collection(session: Session, request: Document) -> list[str]:
     return _views(session, request, "will still read the old name, and find nothing there")
 
 
-def _changed_view(session: Session, request: Document) -> list[str]:
+def _changed_source(session: Session, request: Document) -> list[str]:
     return _views(session, request, "will change with it")
 
 
@@ -66,6 +74,22 @@ def _views(session: Session, request: Document, effect: str) -> list[str]:
     return [f"It is read by {_named('view', names)}, which {effect}."] if names else []
 
 
+def _replaced_collection(session: Session, request: Document) -> list[str]:
+    """`$out` deletes the documents that its collection has, even if it has none to write."""
+    query = query_of(session, request, writes=True)
+    stages = [stage for stage in query.pipeline or () if "$out" in stage]
+    if not (names := foreign_names(exact(stages), query.collection.database.name)):
+        return []
+    target = {"db": names[0][0], "collection": names[0][1]}
+    collection = collection_of(session, target)
+    found = read_part(lambda: {"n": collection.count_documents({})})
+    if found.get("n") == 0:
+        return []
+    count = f"unknown: {found['gap']}" if "gap" in found else f"{found['n']:,}"
+    lost = f"$out deletes all documents of {collection.full_name}. Their number is {count}."
+    return [lost, *_changed_source(session, target)]
+
+
 def _expired_documents(session: Session, request: Document) -> list[str]:
     keys, options = (parse_field(request, name, dict, {}) for name in ("keys", "options"))
     seconds = options.get("expireAfterSeconds")
@@ -74,18 +98,17 @@ def _expired_documents(session: Session, request: Document) -> list[str]:
         return []
     collection = collection_of(session, request)
 
-    def count() -> Document:
+    def count_expired() -> Document:
         now = DatetimeMS(collection.database.command("hello")["localTime"])
         expired = {next(iter(keys)): {"$lte": DatetimeMS(int(now) - int(seconds) * 1000)}}
         condition = {"$and": [expired, options.get("partialFilterExpression", {})]}
         return {"n": collection.count_documents(condition, collation=options.get("collation"))}
 
-    found = read_part(count)
+    found = read_part(count_expired)
     if "gap" in found:
         return [f"This deletes expired documents. Their number is unknown: {found['gap']}."]
-    return [f"This deletes expired documents, of which there are {found['n']:,}."] * (
-        found["n"] > 0
-    )
+    count = found["n"]
+    return [f"This deletes expired documents, of which there are {count:,}."] if count else []
 
 
 def _role_holders(session: Session, request: Document) -> list[str]:
@@ -161,11 +184,12 @@ def _key(account: Document, field: str = "role") -> str:
 
 _FINDERS: Final = {
     "createIndex": _expired_documents,
+    "documents": _replaced_collection,
     "dropCollection": _dropped_collection,
     "dropRole": _role_holders,
     "dropUser": _own_account,
     "renameCollection": _renamed_collection,
-    "setView": _changed_view,
+    "setView": _changed_source,
     "updateRole": _role_holders,
     "updateUser": _own_roles,
 }

@@ -3,7 +3,7 @@
 import {deleteMany, updateMany} from "./admin/bulk.js";
 import {saveViewButton} from "./admin/definitions.js";
 import {callApi, changing, fetchFile, session} from "./api.js";
-import {editButton, iconButton, ofQuery, openDialog, saveFile} from "./controls.js";
+import {confirmDestruction, consequences, editButton, iconButton, ofQuery, openDialog, saveFile} from "./controls.js";
 import {documentTable} from "./document_table.js";
 import {empty, h, select} from "./dom.js";
 import {cloneDocument, deleteDocument, editDocument, editValue, insertDocument} from "./editor.js";
@@ -19,10 +19,18 @@ const FORMATS = [
   ["csv", "csv", "CSV, with cells that look like formulas escaped"], ["xlsx", "xlsx", "Excel workbook"],
 ];
 
-export async function documentsTab(view, signal, {mayWrite}) {
+export async function documentsTab(view, signal, {mayWrite, isConfirmed}) {
   const {skip, limit} = view.parameters;
-  const request = callApi("documents", {...view.query(), skip, limit, readOnly: !mayWrite}, signal);
   const writes = mayWrite && /\$(out|merge)\b/.test(view.query().pipeline);
+  const lost = writes && !isConfirmed ? await consequences("documents", view.query()) : [];
+  if (lost.length && !signal.aborted) {
+    confirmDestruction({
+      title: "Replace the collection?", action: "Replace", describe: () => lost,
+      submit: () => { view.load({mayWrite, isConfirmed: true}); },
+    });
+    return empty("The pipeline has not been run.");
+  }
+  const request = callApi("documents", {...view.query(), skip, limit, readOnly: !mayWrite}, signal);
   const page = await (writes ? changing(request, {reload: false}) : request);
   if (page.wrote) {
     view.onChange();

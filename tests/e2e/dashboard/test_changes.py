@@ -158,6 +158,28 @@ def test_a_change_whose_reply_is_lost_is_not_repeated_by_a_click(page, db):
     assert numbers(db.c) == [1, 1]
 
 
+@pytest.mark.parametrize("target", ["'kept'", "{db: 'work', coll: 'kept'}"])
+def test_out_asks_before_it_replaces_documents(page, server, db, target):
+    db.c.insert_one({"n": 0})
+    db.kept.insert_many({"n": n} for n in (1, 2))
+    db.command("create", "shown", viewOn="kept")
+    with Dashboard(server.uri, "--allowWrites") as dashboard:
+        page = editor_of(page, dashboard)
+        page.open("c")
+        page.run(f"[{{$out: {target}}}]")
+        page.wait(".consequences:has-text('all documents of work.kept. Their number is 2.')")
+        assert "1 view (shown)" in page.text(".consequences")
+        page.press("Cancel")
+        assert (page.text(".result"), numbers(db.kept)) == (
+            "The pipeline has not been run.",
+            [1, 2],
+        )
+        page.press("Run")
+        page.confirm()
+        page.wait(".result :text('has written')")
+        assert numbers(db.kept) == [0]
+
+
 def test_a_failed_merge_may_have_written_some_documents(server, db):
     db.c.insert_many({"_id": n} for n in range(3))
     db.out.insert_one({"_id": 2})
