@@ -76,7 +76,7 @@ def cluster(directory, *, auth=False, wrappers=None):
                 client.admin.command("createUser", "root", pwd="top", roles=["root"])
         for name in roles if auth else ():
             network[name].stop()
-            network[name].spec["command"].append("--auth")
+            network[name].spec["command"][-1] = "--auth"  # in place of --noauth
             network[name].start()
         uri = f"mongodb://{'root:top@' * auth}{network['router1'].address}:27017"
         check = host.inside([*PSDB, "status", "--check", "--json", uri])
