@@ -195,7 +195,7 @@ def mongodb_version(mongod: Path) -> str:
 
 
 def find_mongod() -> Path:
-    """Return a `mongod` of the reference series from PATH, or install one with micromamba."""
+    """Return a `mongod` of the reference series from PATH, or install one and its tools."""
     installed = MONGODB_PREFIX / "bin/mongod"
     for found in filter(None, map(shutil.which, ("mongod", installed))):
         if mongodb_version(Path(found)).startswith(f"{MONGODB_SERIES}."):
@@ -206,5 +206,6 @@ def find_mongod() -> Path:
             "on PATH"
         )
     create = ["micromamba", "create", "--yes", "--quiet", "--prefix", MONGODB_PREFIX]
-    subprocess.run([*create, "--channel", "conda-forge", f"mongodb={MONGODB_SERIES}"], check=True)
+    packages = f"mongodb={MONGODB_SERIES}", "mongo-tools"
+    subprocess.run([*create, "--channel", "conda-forge", *packages], check=True)
     return installed

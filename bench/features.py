@@ -14,6 +14,7 @@ import re
 from collections import defaultdict
 from pathlib import Path
 from statistics import geometric_mean
+from typing import Any
 
 import deployments
 import pairs
@@ -78,16 +79,31 @@ def measure(mongod: Path, topology: str, size: int, only: str = "") -> list[Row]
     return sorted(rows, key=lambda row: (row[3] is None, -row[2] / (row[3] or 1)))
 
 
-def summary(rows: list[Row]) -> dict[str, tuple[int, float, float, str]]:
+def summary(rows: list[Row]) -> dict[str, dict[str, Any]]:
     """Return for each table its number of ratios, their mean, and the worst with its row."""
-    ratios = defaultdict(list)
+    ratios = defaultdict(dict)
     for table, name, ours, theirs in rows:
         if theirs is not None:
-            ratios["script" if name in _SCRIPTS else table].append((ours / theirs, name))
+            ratios["script" if name in _SCRIPTS else table][name] = ours / theirs
     return {
-        table: (len(found), geometric_mean(ratio for ratio, _ in found), *max(found))
+        table: {
+            "rows": len(found),
+            "mean": geometric_mean(found.values()),
+            "worst": max(found.values()),
+            "worstRow": max(found, key=found.get),
+        }
         for table, found in sorted(ratios.items())
     }
+
+
+def report(title: str, rows: list[Row]) -> None:
+    print(f"\n| {title} | CPU, ms: PSDB | MongoDB | Ratio |\n|---|--:|--:|--:|")
+    for table, name, ours, theirs in rows:
+        compared = "| |" if theirs is None else f"{theirs:.0f} | {ours / theirs:.1f} |"
+        print(f"| {table} {name} | {ours:.0f} | {compared}")
+    for table, figures in summary(rows).items():
+        line = "{rows} rows, mean {mean:.2f}, worst {worst:.1f} ({worstRow})".format(**figures)
+        print(f"{table}: {line}", flush=True)
 
 
 def main() -> None:
@@ -102,18 +118,7 @@ def main() -> None:
     mongod = options.mongod or deployments.find_mongod()
     for topology in options.topologies:
         for size in options.sizes:
-            rows = measure(mongod, topology, size, options.only)
-            print(
-                f"\n| {topology}, {size:,} | CPU, ms: PSDB | MongoDB | Ratio |\n|---|--:|--:|--:|"
-            )
-            for table, name, ours, theirs in rows:
-                compared = "| |" if theirs is None else f"{theirs:.0f} | {ours / theirs:.1f} |"
-                print(f"| {table} {name} | {ours:.0f} | {compared}")
-            for table, (count, mean, worst, name) in summary(rows).items():
-                print(
-                    f"{table}: {count} rows, mean {mean:.2f}, worst {worst:.1f} ({name})",
-                    flush=True,
-                )
+            report(f"{topology}, {size:,}", measure(mongod, topology, size, options.only))
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Measures the figures of the README and the performance page, and rewrites both (`make figures`).
 
-A complete run takes about an hour on two cores, and needs an idle machine. Each measurement
+A complete run takes about 100 minutes on two cores, and needs an idle machine. Each measurement
 is stored in `bench/results/NAME.json` as soon as it ends, with the versions and the machine, so an
 interrupted run can be completed by naming the rest.
 
@@ -24,12 +24,14 @@ from typing import Any
 import clickbench
 import deployments
 import documents
+import features
 import large
 import latency
 import pairs
 import series
 import small_changes
 import tpcc
+import transfers
 import versus
 import ycsb
 
@@ -65,6 +67,16 @@ def _latency(mongod: Path, quick: bool) -> dict[str, Any]:
     }
 
 
+def _features(mongod: Path, quick: bool) -> dict[str, Any]:
+    size = 1000 if quick else features.SIZES[-1]
+    figures = {}
+    for topology in features.TOPOLOGIES:
+        rows = features.measure(mongod, topology, size)
+        features.report(f"{topology}, {size:,}", rows)
+        figures[topology] = features.summary(rows)
+    return figures
+
+
 def _small_changes(mongod: Path, _quick: bool) -> dict[str, list[float]]:
     with pairs.both("single", mongod) as sides:
         return small_changes.measure(sides)
@@ -73,6 +85,10 @@ def _small_changes(mongod: Path, _quick: bool) -> dict[str, list[float]]:
 MEASUREMENTS: dict[str, Callable[[Path, bool], Any]] = {
     "versus": _versus,
     "latency": _latency,
+    "features": _features,
+    "transfers": lambda mongod, quick: transfers.measure(
+        mongod, (100,) if quick else transfers.SIZES
+    ),
     "documents": lambda mongod, quick: documents.compare(mongod, megabytes=1 if quick else 30),
     "small_changes": _small_changes,
     "series": lambda mongod, quick: series.measure(mongod, 5000 if quick else 1_000_000),

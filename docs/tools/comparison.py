@@ -39,6 +39,11 @@ def _mean(ratios: Mapping[str, float]) -> float:
     return statistics.geometric_mean(ratios.values())
 
 
+def means(run: Results) -> dict[str, float]:
+    """Return the geometric mean of each group of workloads."""
+    return {title: _mean(ratios) for title, ratios in _ratios(run).items()}
+
+
 def _ratio(value: float) -> str:
     return f"{value:.2f}" if value < 2 else f"{value:.1f}"
 

@@ -6,8 +6,9 @@ import re
 from statistics import geometric_mean
 from typing import Final
 
+import comparison
 from markup import join, table
-from performance import ROOT, latency_ratios, read
+from performance import FEATURES, ROOT, latency_ratios, read
 
 _METHOD: Final = (
     "Other projects wrote the work in the first five rows. A ratio is PSDB's figure over that of "
@@ -18,7 +19,46 @@ _METHOD: Final = (
 
 def figures() -> str:
     rows = [_server_tests(), _driver_tests(), _clickbench(), _ycsb(), _tpcc(), _loads(), _latency()]
-    return join([_METHOD, table(("Work", "Result"), rows)])
+    return join([_METHOD, table(("Work", "Result"), rows), _verdict()])
+
+
+def _mean_ratios() -> dict[str, float]:
+    """Return the mean ratio of each kind of work on one member."""
+    versus = comparison.means(read("versus")["figures"][0])
+    features, series = read("features")["figures"]["single"], read("series")["figures"]
+    *_, jobs = read("transfers")["figures"].values()
+
+    def of_jobs(*names: str) -> float:
+        return geometric_mean(jobs[name][0] / jobs[name][1] for name in names)
+
+    return {
+        "single requests": versus["Single requests"],
+        "test setup": versus["Test setup"],
+        "repeated reports": versus["Analytics, repeated"],
+        "large documents": versus["Large documents"],
+        "bulk loads": geometric_mean(read("documents")["figures"]["Load"].values()),
+        "first queries of a time series": geometric_mean(series["First"].values()),
+        **{title.lower(): features[name]["mean"] for name, title in FEATURES.items()},
+        "imports": of_jobs("Import JSON", "Import CSV", "Merge CSV"),
+        "exports": of_jobs("Export JSON", "Export CSV"),
+        "backups": of_jobs("Back up"),
+        "restores": of_jobs("Restore"),
+    }
+
+
+def _verdict() -> str:
+    ranked = sorted((round(ratio, 1), work) for work, ratio in _mean_ratios().items())
+
+    def listed(*, is_faster: bool) -> str:
+        *rest, last = (f"{work} ({ratio})" for ratio, work in ranked if (ratio < 1) == is_faster)
+        return f"{', '.join(rest)} and {last}"
+
+    return (
+        "By the mean ratios of [Performance](docs/reference/performance.md), **PSDB is faster** "
+        f"for {listed(is_faster=True)}. **It is as fast or slower** for "
+        f"{listed(is_faster=False)}. Some operators cost "
+        "[several times their mean](docs/reference/performance.md#every-operator)."
+    )
 
 
 def _section(page: str, title: str) -> str:

@@ -44,6 +44,39 @@ def _latency(figures: Results) -> str:
     return table(("Beside", "Reads", "Writes", "Sharded reads", "Sharded writes"), body)
 
 
+FEATURES: Final = {
+    "filter": "Query operators",
+    "expression": "Expressions",
+    "accumulator": "Accumulators",
+    "window": "Window functions",
+    "stage": "Aggregation stages",
+    "script": "Server-side scripts",
+    "update": "Updates of many documents",
+    "index": "Index builds",
+}
+"""The title of each table of `bench/features.py`."""
+
+
+def _features(figures: Results) -> str:
+    def cells(found: Results) -> list[str]:
+        return [f"{found['mean']:.2f}", f"{found['worst']:.1f} (`{found['worstRow']}`)"]
+
+    single, sharded = figures["single"], figures["sharded"]
+    rows = [
+        [title, str(single[name]["rows"]), *cells(single[name]), *cells(sharded[name])]
+        for name, title in FEATURES.items()
+    ]
+    return table(("Kind", "Features", "One member", "Worst", "Two shards", "Worst"), rows)
+
+
+def _transfers(figures: Results) -> str:
+    rows = [
+        [job, *("{:.2f} / {:.2f}".format(*jobs[job]) for jobs in figures.values())]
+        for job in next(iter(figures.values()))
+    ]
+    return table(("Job", *(f"{size} documents" for size in figures)), rows)
+
+
 def _small_changes(figures: Results) -> str:
     rows = [[title, *(f"{one:.1f}" for one in row)] for title, row in figures.items()]
     return table(("Request", "PSDB: CPU, ms", "Log, kB", "MongoDB: CPU, ms", "Log, kB"), rows)
@@ -90,6 +123,8 @@ TABLES: Final[dict[str, tuple[str, Callable[[Any], str]]]] = {
     "@CONCURRENCY@": ("versus", comparison.concurrency),
     "@RESOURCES@": ("versus", comparison.resources),
     "@LATENCY@": ("latency", _latency),
+    "@FEATURES@": ("features", _features),
+    "@TRANSFERS@": ("transfers", _transfers),
     "@DOCUMENTS@": ("documents", _documents),
     "@SMALL_CHANGES@": ("small_changes", _small_changes),
     "@SERIES@": ("series", _series),
