@@ -35,10 +35,10 @@ from psdb_store.indexes.index import Index, duplicate_key_error, indexed_fields
 from psdb_store.indexes.maintenance import checked_keys
 from psdb_store.pages.tables import PagedRecords, TreeIds, id_entries
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import narrowed, peek_all
+from psdb_store.records.record import DOCUMENT_CACHE, narrowed, peek_all
 
-_PAGED_SLICES: Final = 3
-"""A batch of a paged collection has this many slices, to spread the cost of NumPy calls."""
+_EXCERPT_SLICES: Final = 3
+"""A batch of a large collection has this many slices, to spread the cost of NumPy calls."""
 _COSTLY_PIECES: Final = 16
 """The pieces of a batch if whole documents are indexed, whose words or paths take long."""
 _LONG_RECORDS: Final = 16
@@ -46,7 +46,7 @@ _LONG_RECORDS: Final = 16
 _SCAN_SHARE: Final = 0.7
 _VECTORIZED_MIN: Final = 64
 _EXCERPT_DIVISOR: Final = 24
-"""A paged collection is scanned in larger pieces, because only the indexed fields are decoded."""
+"""A large collection is scanned in larger pieces, because only the indexed fields are decoded."""
 Progress: TypeAlias = Callable[[int, int], None] | None
 """Called with (records done, total). An exception that it raises aborts the build."""
 
@@ -70,7 +70,8 @@ async def build(
     runs, done = [_new_runs(c) for _ in indexes], 0
     has_excerpts = indexed_fields(indexes) is not None
     step = max(1, slice_documents // _COSTLY_PIECES)
-    after, size = None, slice_documents * (_PAGED_SLICES if has_excerpts and c.pages else 1)
+    slices = _EXCERPT_SLICES if has_excerpts and _reads_bson(c) else 1
+    after, size = None, slice_documents * slices
     try:
         while rids := next(c.rid_slices(after, size), None):
             after = rids[-1]
@@ -131,7 +132,12 @@ def _new_runs(c: Collection) -> EntrySorter:
 def _pieces(c: Collection, rids: Sequence[int]) -> Iterator[list[int]]:
     """Split record ids into pieces that are decoded together, assuming the average size."""
     size = len(rids) * c.data_size_bytes // max(c.count, 1)
-    return cache_sized(list(rids), size if c.pages is None else size // _EXCERPT_DIVISOR)
+    return cache_sized(list(rids), size // _EXCERPT_DIVISOR if _reads_bson(c) else size)
+
+
+def _reads_bson(c: Collection) -> bool:
+    """Return whether few of the documents can be cached, so that a scan has to read their BSON."""
+    return c.pages is not None or not DOCUMENT_CACHE.has_room_for(c.data_size_bytes)
 
 
 @pausable
@@ -151,6 +157,10 @@ def _documents(
                 return
         elif (excerpts := c.records.excerpts(c.records.existing(rids))) is not None:
             yield *excerpts.documents(fields), False
+            return
+    elif fields and _reads_bson(c) and (plain := c.peek_plain(rids)):
+        if docs := _short_documents(plain[1], fields, is_plain=True):
+            yield plain[0], docs, False
             return
     step = max(1, len(rids)) if c.pages is None else _LONG_RECORDS
     for start in range(0, len(rids), step):

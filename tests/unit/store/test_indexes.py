@@ -30,6 +30,7 @@ from support.simdisk import SimDisk
 from support.slices import examples
 from support.store_kit import by_id, check_consistent, open_engine, put, run
 from support.strategies import bson_values
+from support.thresholds import DOCUMENT_CACHE_BYTES, shrunk
 
 
 def index_of(key: Document, **options: Any) -> Index:
@@ -362,6 +363,22 @@ def test_indexes_follow_random_writes() -> None:
 
 
 # Builds
+
+
+@pytest.mark.parametrize("unusual", [1, UNDEFINED, "x" * 300_000], ids=["none", "exact", "long"])
+@pytest.mark.parametrize("pattern", [{"a": 1}, {"n": "hashed"}, {"b.c": -1, "n": 1}])
+def test_a_build_reads_the_fields_of_uncached_documents(pattern: Document, unusual: Any) -> None:
+    async def body(engine: Engine, c: Any) -> None:
+        values = [None, Decimal128("1.10"), "é", [], [1, [2]], {"c": [3, 4]}, [{"c": 1}, {}]]
+        docs = [{"_id": n, "n": n, "ab"[n % 2]: values[n % 7]} for n in range(200)]
+        await put(engine, c, *docs, {"_id": -1, "a": unusual})
+        with shrunk({DOCUMENT_CACHE_BYTES: 1, "psdb_store.indexes.builds._VECTORIZED_MIN": 2}):
+            index = await engine.create_index(c, {"key": pattern, "name": "i"})
+        keys = [key for record in c.records.values() for key in index.keys_of(record.peek())]
+        assert [entry[:-8] for entry in index.entries_after(b"", 1000)] == sorted(keys)
+        check_consistent(engine)
+
+    _engine_test(body)
 
 
 def test_a_build_continues_while_documents_change() -> None:
