@@ -82,9 +82,9 @@ def from_double(value: float) -> decimal.Decimal:
 
 def decimal_of(value: Decimal128) -> decimal.Decimal:
     """Convert a Decimal128 to a `Decimal`. A NaN keeps only its sign."""
-    kind, negative, coefficient, exponent, _ = decimal_bits.parts(value)
-    if kind == "finite":  # `to_decimal` is five times slower, and once ignored the 34-digit limit
-        return decimal.Decimal(f"{'-' * negative}{coefficient}E{exponent}")
+    parts = decimal_bits.parts(value)
+    if parts.kind == "finite":  # `to_decimal` is five times slower, and may exceed 34 digits
+        return decimal.Decimal(f"{'-' * parts.negative}{parts.coefficient}E{parts.exponent}")
     number: decimal.Decimal = value.to_decimal()
     return _NAN.copy_sign(number) if number.is_nan() else number
 

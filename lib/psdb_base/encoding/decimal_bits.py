@@ -7,9 +7,10 @@ them to a `decimal.Decimal`, but slowly. Ordering and Extended JSON need only th
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from typing import Final
 
 from bson.decimal128 import Decimal128
+from msgspec import Struct
 
 EXPONENT_BIAS: Final = 6176
 COEFFICIENT_MAX: Final = 10**34 - 1
@@ -20,7 +21,7 @@ _PLACES_MAX: Final = 6
 _FIXED_POINT: Final = re.compile(r"(-?)([0-9]{1,20})(?:\.([0-9]{1,14}))?")
 
 
-class Parts(NamedTuple):
+class Parts(Struct, frozen=True, gc=False):
     """A decoded Decimal128. A finite value is ±coefficient · 10^exponent.
 
     `kind` is "finite", "infinity" or "nan". `canonical` is whether the other fields determine the

@@ -346,5 +346,5 @@ def _as_long(value: Any) -> int | None:
         return int(value) if value.is_integer() and -(2.0**63) <= value < 2.0**63 else None
     if kind is Decimal128:
         whole = to_int64(value)
-        return whole if whole is not None and value.to_decimal() == whole else None
+        return whole if whole is not None and decimal_of(value) == whole else None
     return None

@@ -52,7 +52,7 @@ class _ProductSum:
             self._decimal_terms += sign
         if type(term) is Decimal128 and numeric.is_finite(term):
             operation = numeric.CONTEXT.add if sign > 0 else numeric.CONTEXT.subtract
-            self._decimals = operation(self._decimals, term.to_decimal())
+            self._decimals = operation(self._decimals, numeric.decimal_of(term))
         else:
             self._doubles.add(numeric.to_double(term), sign)
 

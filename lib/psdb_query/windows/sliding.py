@@ -32,6 +32,7 @@ from psdb_query.numeric import (
     RANKS,
     bson_integer,
     decimal128,
+    decimal_of,
     is_finite,
     multiply,
     rank,
@@ -189,7 +190,7 @@ class SumWindow(WindowState):
                 self._doubles = DoubleDouble()
         elif kind is Decimal128:
             self._counts[DECIMAL] += sign
-            exact = value.to_decimal()
+            exact = decimal_of(value)
             if exact.is_finite():
                 self._decimals = CONTEXT.add(
                     self._decimals, exact if sign > 0 else exact.copy_negate()
@@ -213,7 +214,7 @@ class SumWindow(WindowState):
         return float(self._integer)
 
     def _exact(self) -> decimal.Decimal:
-        rest = CONTEXT.add(self._doubles.exact(), decimal.Decimal(self._integer))
+        rest = CONTEXT.add(self._doubles.exact(), self._integer)
         total = CONTEXT.add(self._decimals, rest)
         infinite = self._infinite.value()
         return CONTEXT.add(total, decimal.Decimal(infinite)) if infinite else total

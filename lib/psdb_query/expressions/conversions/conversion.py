@@ -189,7 +189,7 @@ def _text_in_base(value: Any, base: int) -> str:
 def _truncated(value: Any, bounds: tuple[int, int]) -> int:
     """Truncate a double or decimal to an integer within the bounds."""
     number: float | decimal.Decimal
-    number = value.to_decimal() if type(value) is Decimal128 else value
+    number = numeric.decimal_of(value) if type(value) is Decimal128 else value
     if number != number:
         raise _failure(f"Attempt to convert NaN value to integer type {_NO_HANDLER}")
     if abs(number) == math.inf:
@@ -211,7 +211,7 @@ def _narrowed(value: int, bounds: tuple[int, int]) -> int:
 
 
 def _double_of_decimal(value: Any, _target: TargetType) -> float:
-    exact = value.to_decimal()
+    exact = numeric.decimal_of(value)
     result = float(exact)
     underflows = abs(result) < sys.float_info.min and exact != 0
     if exact.is_finite() and (math.isinf(result) or underflows):

@@ -95,7 +95,7 @@ def read_decimal(text: str) -> Decimal128:
     if _REAL.fullmatch(text) is None:
         raise NumberSyntaxError("Failed to parse string to decimal")
     value = numeric.decimal128(_TRUNCATING_CONTEXT.create_decimal(text))
-    rounded = value.to_decimal()
+    rounded = numeric.decimal_of(value)
     if rounded.is_infinite() and not _is_non_finite(text):
         raise NumberSyntaxError("Conversion from string to decimal would overflow")
     if rounded.is_zero() and _has_nonzero_digit(text):
@@ -131,4 +131,4 @@ def double_text(value: float) -> str:
 
 def decimal_text(value: Decimal128) -> str:
     """Format a decimal with all its digits. Every kind of NaN is `NaN`."""
-    return "NaN" if value.to_decimal().is_nan() else str(value)
+    return "NaN" if numeric.decimal_of(value).is_nan() else str(value)

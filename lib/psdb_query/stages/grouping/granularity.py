@@ -12,7 +12,15 @@ from bson.decimal128 import Decimal128
 
 from psdb_base.errors import MongoError
 from psdb_query.describe import text_of, type_name
-from psdb_query.numeric import CONTEXT, bson_integer, decimal128, from_double, is_number, to_double
+from psdb_query.numeric import (
+    CONTEXT,
+    bson_integer,
+    decimal128,
+    decimal_of,
+    from_double,
+    is_number,
+    to_double,
+)
 
 _Real = TypeVar("_Real", float, decimal.Decimal)
 _ONE_WITH_ALL_DIGITS: Final = decimal.Decimal("1." + "0" * 33)
@@ -86,7 +94,7 @@ class Rounder:
     ) -> Any:
         _check(value)
         if type(value) is Decimal128:
-            exact = value.to_decimal()
+            exact = decimal_of(value)
             if exact.is_zero() or exact.is_infinite():
                 return value
             if not self._decimals:
