@@ -18,6 +18,7 @@ from support.waiting import wait_until
 
 DOCUMENTS = 400
 WRITERS = 2
+SHARD = ["shardsvr", "--setParameter", "orphanCleanupDelaySecs=0"]
 
 
 class Cluster:
@@ -29,7 +30,7 @@ class Cluster:
         )
         self.config.start()
         self.shards = {
-            name: Server(["shardsvr", "--dbpath", str(directory / name)], directory / name)
+            name: Server([*SHARD, "--dbpath", str(directory / name)], directory / name)
             for name in ("a", "b")
         }
         configdb = f"127.0.0.1:{self.config.port}"
