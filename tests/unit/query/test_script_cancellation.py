@@ -13,10 +13,15 @@ import pytest
 import uvloop
 
 from psdb_base.errors import MongoError
-from psdb_server.dispatch.operations import Operation
+from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.execution.scripting import Scripts
+from psdb_server.optimizations import DISABLED, Optimizations
 from psdb_world.javascript import RealScripts, Slot
 from psdb_world.real import RealClock
+
+
+def operation() -> Operation:
+    return Operations(RealClock(), Optimizations({DISABLED: ()})).show(None, "find", "db")
 
 
 class Stubborn(Slot):
@@ -51,7 +56,7 @@ def test_work_that_ends_late_leaves_no_reference_cycle(monkeypatch: pytest.Monke
 
     async def fail() -> weakref.ref[Held]:
         held = Held()
-        op = Operation(1, RealClock(), None, "find", "db")
+        op = operation()
         op.limit(5)
         with contextlib.suppress(MongoError):
             await Scripts(lambda: slots).run(op, work_on(slot, held))
@@ -73,7 +78,7 @@ def test_work_is_still_killed_if_the_waiter_is_canceled(monkeypatch: pytest.Monk
     monkeypatch.setattr(slots, "_new_slot", lambda: slot)
 
     async def leave() -> None:
-        op = Operation(1, RealClock(), None, "find", "db")
+        op = operation()
         running = asyncio.create_task(Scripts(lambda: slots).run(op, work_on(slot, Held())))
         while not op.off_loop:
             await asyncio.sleep(0)
