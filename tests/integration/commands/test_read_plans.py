@@ -87,3 +87,12 @@ def test_an_idle_pipeline_cursor_reports_its_first_batch(member_db):
         own = {"$match": {"cursor.cursorId": cursor.cursor_id}}
         (row,) = member_db.client.admin.aggregate([{"$currentOp": {"idleCursors": True}}, own])
     assert row["cursor"]["nDocsReturned"] == 5
+
+
+def test_a_union_reads_only_the_fields_that_later_stages_need(db):
+    db.c.insert_one({"_id": 1, "b": 1, "a": 1})
+    db.f.insert_one({"_id": 2, "b": 2, "a": 2})
+    stages = [{"$unionWith": "f"}, {"$set": {"b": 7}}, {"$project": {"a": 1, "b": 1}}]
+    assert [list(row.items()) for row in db.c.aggregate(stages)] == [
+        [("_id", n), ("a", n), ("b", 7)] for n in (1, 2)
+    ]

@@ -8,23 +8,13 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_query.older_versions import source_collection
 from psdb_query.stages.foreign import union_source
-from psdb_query.stages.model import (
-    EVERYTHING,
-    REPLACED,
-    ModifiedPaths,
-    Run,
-    Stage,
-    StageContext,
-    close,
-    empty,
-)
+from psdb_query.stages.model import REPLACED, ModifiedPaths, Run, Stage, StageContext, close, empty
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
 
 
 class UnionWithStage(Stage):
     name = "$unionWith"
-    reads = EVERYTHING
 
     def __init__(self, spec: Any, database: str, collection: str, pipeline: Pipeline) -> None:
         self.spec = spec
