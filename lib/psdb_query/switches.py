@@ -26,7 +26,7 @@ QUERY_OPTIMIZATIONS: Final = {
     "mergeSkips": "Merges adjacent `$skip` stages",
     "moveSlice": "Moves `$limit` and `$skip` ahead of a one-to-one stage",
     "mergeAdditions": "Merges adjacent `$addFields` stages that are independent",
-    "pruneFields": "Lets `$unwind`, `$lookup` and `mapReduce` drop the fields that nothing reads",
+    "pruneFields": "Lets scans, `$unwind`, `$lookup` and `mapReduce` drop the fields nothing reads",
     # Access rules, in `psdb_shardsvr.reads.access_rules`
     "storedCount": "Takes an unfiltered count from the collection's size",
     "laterSortPushdown": "Takes the documents of a top-k sort behind projections from an index",

@@ -23,7 +23,8 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.plan import Plan
 from psdb_shardsvr.planning.query import Query
-from psdb_store.records.record import Record
+from psdb_shardsvr.planning.stages.filter_input import FilterInput
+from psdb_store.records.record import Record, documents_of
 
 if TYPE_CHECKING:
     from psdb_server.execution.scripting import Scripts
@@ -54,10 +55,14 @@ class CandidateSorter(Sorter):
 class ScriptedExecution:
     """An `Execution` whose rows must also pass a filter that runs JavaScript."""
 
-    def __init__(self, query: Query, inner: Execution, scripts: Scripts) -> None:
+    def __init__(self, query: Query, plan: Plan, scripts: Scripts) -> None:
         self.query = query
-        self._inner = inner
+        self._inner: Execution = plan.open()
         self._scripts = scripts
+        reads_only_filter = plan.scans_collection and query.sort is None
+        self._documents = (
+            FilterInput(query, query.filter).documents if reads_only_filter else documents_of
+        )
         # The plan has already applied the predicates that need an index (`$text`, `$near`).
         self._matches = query.filter.answered_by_index().matches
         self._accepted: list[Record] = []
@@ -110,7 +115,7 @@ class ScriptedExecution:
 
     @pausable
     async def _select(self, op: Operation, records: list[Record]) -> list[Record]:
-        documents, scripts = [record.document() for record in records], self._scripts
+        documents, scripts = self._documents(records), self._scripts
         matches, env = self._matches, self.query.env
         if scripts.used:
             work = partial(scripts.each, lambda doc: matches(doc, env), documents)
@@ -169,7 +174,7 @@ class ScriptedPlan(Plan):
 
     def open(self) -> Any:
         scripts = self.query.filter.scripts
-        return ScriptedExecution(self.query, self._inner.open(), scripts)
+        return ScriptedExecution(self.query, self._inner, scripts)
 
 
 AnyExecution: TypeAlias = Execution | ScriptedExecution

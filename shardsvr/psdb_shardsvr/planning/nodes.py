@@ -26,6 +26,7 @@ from psdb_shardsvr.planning.stages.column_scan import (
     may_vectorize,
 )
 from psdb_shardsvr.planning.stages.column_sort import ColumnSort
+from psdb_shardsvr.planning.stages.filter_input import ScanSelector
 from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
@@ -83,12 +84,6 @@ class Node:
         return document
 
 
-def _selector(query: Query, *, needed: bool = True) -> Selector | None:
-    if not needed or query.filter.is_trivial:
-        return None
-    return Selector(query, query.filter)
-
-
 @pausable
 def _selector_of(part: tree.Node, query: Query) -> Selector:
     whole, parts = query.filter, part.children if isinstance(part, tree.And) else (part,)
@@ -131,11 +126,10 @@ class CollectionScan(Node, Struct, frozen=True):
 
     def open(self, query: Query) -> Stage:
         note_scan(query)
+        selector = None if query.filter.is_trivial else ScanSelector(query, query.filter)
         if not self.reverse and may_scan_columns(query):
-            return ColumnScan(query, _selector(query), self.spans)
-        return scanning.CollectionScan(
-            query.state, _selector(query), self.spans, reverse=self.reverse
-        )
+            return ColumnScan(query, selector, self.spans)
+        return scanning.CollectionScan(query.state, selector, self.spans, reverse=self.reverse)
 
 
 class IdLookup(Node, Struct, frozen=True):
@@ -151,7 +145,8 @@ class IdLookup(Node, Struct, frozen=True):
 
     def open(self, query: Query) -> Stage:
         is_id_only = isinstance(query.filter.tree, tree.Compare)
-        return scanning.IdLookup(query.state, self.key, _selector(query, needed=not is_id_only))
+        selector = None if is_id_only or query.filter.is_trivial else Selector(query, query.filter)
+        return scanning.IdLookup(query.state, self.key, selector)
 
 
 class IndexScan(Node, Struct, frozen=True):

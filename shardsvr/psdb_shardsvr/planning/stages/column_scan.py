@@ -15,6 +15,7 @@ from psdb_query import columnar
 from psdb_query.filters import Filter, tree
 from psdb_query.filters.filter import conjuncts
 from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.stages.filter_input import ScanSelector
 from psdb_shardsvr.planning.stages.scanning import CollectionScan, Selector, Stage, check_collection
 from psdb_store import columns
 from psdb_store.records.record import Record
@@ -71,6 +72,7 @@ class ColumnScan(CollectionScan):
         super().__init__(query.state, selector, spans)
         self._query = query
         self._compiled: ColumnFilter | None = None
+        self._rest: Selector | None = None
         self._rows_until = 0
         self._debt = 0
         self.vectorized = 0
@@ -118,7 +120,8 @@ class ColumnScan(CollectionScan):
         records: list[Record] = columns.reader.records_of(batch).tolist()
         self._collection.warm(records)
         if rest is not None:
-            records = Selector(self._query, rest).select(records)
+            self._rest = self._rest or ScanSelector(self._query, rest)
+            records = self._rest.select(records)
         self.advanced += len(records)
         return records
 

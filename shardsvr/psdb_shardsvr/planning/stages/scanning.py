@@ -305,12 +305,16 @@ class Selector:
         return self._filter.matches(document, self._env)
 
     @pausable
+    def _documents(self, records: list[Record]) -> list[Document]:
+        return documents_of(records)
+
+    @pausable
     def _select(self, records: list[Record]) -> list[Record]:
         if len(records) < 4:
             return [record for record in records if self._passes(record)]
         if LargeDocuments.seen and any(len(record.raw) >= LARGE_BYTES for record in records):
             return [record for record in paced(records) if self._passes(record)]
-        docs = documents_of(records)
+        docs = self._documents(records)
         kept = self._filter.batch(docs, self._env)
         if len(kept) == len(docs):
             return records
