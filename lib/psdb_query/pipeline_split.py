@@ -49,7 +49,7 @@ from psdb_query.stages.search_merge import MERGE_ORDER, split_search
 from psdb_query.stages.shard_fields import needed_fields, projection_for
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
-from psdb_query.stages.streaming.slicing import LimitStage, SampleStage
+from psdb_query.stages.streaming.slicing import LimitStage, SampleStage, SkipStage
 from psdb_query.stages.table import STAGES
 
 _MERGED_BATCH: Final = 256
@@ -86,6 +86,12 @@ class SplitPipeline(Struct, frozen=True):
     def shard_pipeline(self) -> list[Document]:
         """The specification to send to the shards, which compile it with place `internal`."""
         return list(chain(*self.shard_specs or [stage.wire() for stage in self.shard_stages]))
+
+    @property
+    def reads_documents(self) -> bool:
+        """Whether the router's part needs the contents of the shards' results."""
+        only_counts = all(type(stage) in (LimitStage, SkipStage) for stage in self.merger.stages)
+        return self.sort is not None or not only_counts
 
     @property
     def merges_columns(self) -> bool:
@@ -146,7 +152,8 @@ def _split(pipeline: Pipeline, shard_key: tuple[str, ...], *excluded: str) -> Sp
         score_stages = PROJECTIONS["$addFields"](
             {SCORE_FIELD: {"$meta": "textScore"}}, pipeline.context
         )
-        return _make_split(pipeline, [stages[0], *score_stages], stages[1:], None)
+        shard = [stages[0], *projection_for(stages[1:], pipeline.context), *score_stages]
+        return _make_split(pipeline, shard, stages[1:], None)
     for at, stage in enumerate(stages):
         is_local, shard_key = _has_local_groups(stage, shard_key), _paths_after(stage, shard_key)
         if is_local and context.uses("groupOnShards"):

@@ -39,7 +39,7 @@ OPTIMIZATIONS: Final[dict[Name, str]] = {
     "fastPath": "Serves a repeated request without parsing it",
     "gatheredCalls": "Sends the script calls of many documents to the script process together",
     "oplogShortcuts": "Caches the oplog's count and last entry, and skips unread operations",
-    "plainMerges": "Merges the shards' results by their sort keys, without decoding the rest",
+    "plainMerges": "Merges the shards' results without decoding more than their sort keys",
     "preparedStatements": "Reuses the plan and the compiled parts of a statement's shape",
     "statementBatches": "Runs consecutive statements in one write unit",
     "updateBatches": "Changes the documents of a multi-document update or delete together",

@@ -50,6 +50,7 @@ from psdb_router.pipelines.output import PipelineOutput
 from psdb_router.pipelines.scan_orders import explained_orders
 from psdb_router.pipelines.shard_batches import (
     BATCH_DOCUMENTS,
+    as_results,
     batches_of,
     documents_of,
     statistics_of,
@@ -592,10 +593,13 @@ async def open_pipeline(
     split: SplitPipeline,
     run: Run,
     shape_hash: str | None = None,
+    *,
+    encodes: bool = False,
 ) -> AsyncIterator[Batch]:
     """Open cursors for the shards' part of a pipeline and feed them to the merging part.
 
-    With the `shape_hash` of the client's command, the shards apply its query settings.
+    With the `shape_hash` of the client's command, the shards apply its query settings. With
+    `encodes`, a batch may be an `EncodedBatch`.
     """
     if type(body["aggregate"]) is not str:
         return split.merger.run(empty(), run)  # a collectionless pipeline, such as $documents
@@ -621,6 +625,10 @@ async def open_pipeline(
         ):
             raise
         return await open_pipeline(ports, body, placement, shards, plain, run, shape_hash)
+    optimizations = ports.op.optimizations
+    if encodes and not split.reads_documents and optimizations.attempts("plainMerges"):
+        raws = merge_streams([batches_of(stream, ports) for stream in streams], None, run.env)
+        return as_results(split.merger.run(_closing(raws, streams), run))
     read = documents_of if join is None or split.sort is not None else batches_of
     merged = merge_streams([read(stream, ports) for stream in streams], split.sort, run.env)
     if join is not None:

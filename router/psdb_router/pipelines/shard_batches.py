@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from typing import Final
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.scheduling.pausing import pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.stages.fragments import Reassembly
 from psdb_query.stages.meta import with_scores
+from psdb_query.stages.model import close
 from psdb_query.stages.ports import Batch, EncodedBatch, PipelinePorts
 from psdb_router.passthrough import Passthrough
 from psdb_router.reads.merged_cursors import ShardCursor
@@ -41,6 +43,17 @@ async def batches_of(stream: ShardCursor, ports: PipelinePorts) -> AsyncIterator
         for start in range(0, len(raws), BATCH_DOCUMENTS):
             yield EncodedBatch(raws[start : start + BATCH_DOCUMENTS])
             await ports.yield_point(min(BATCH_DOCUMENTS, len(raws) - start))
+
+
+@pausable
+async def as_results(batches: AsyncIterator[list[Any]]) -> AsyncIterator[Batch]:
+    """Pass on BSON that no stage has read. `encode_batches` must refuse a reassembled document."""
+    try:
+        async for raws in batches:
+            fits = max(map(len, raws)) <= DOCUMENT_INTERNAL_BYTES_MAX
+            yield EncodedBatch(raws) if fits else bson_codec.decode_all(raws)
+    finally:
+        await close(batches)
 
 
 async def statistics_of(

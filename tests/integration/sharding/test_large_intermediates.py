@@ -49,3 +49,9 @@ def test_groups_by_the_shard_key(db):
         assert db.c.aggregate([*before, JOIN, total]).next()["n"] == 8018
     explained = {"aggregate": "c", "pipeline": sizes, "cursor": {}}
     assert db.command("explain", explained, verbosity="executionStats")["ok"]
+
+
+def test_an_oversized_result_that_the_router_only_passes_on(db):
+    shard(db.c, "_id")
+    db.c.insert_many([{"s": "x" * 9_000_000}, *({"s": ""} for _ in range(20))])
+    assert code_of(lambda: list(db.c.aggregate([{"$set": {"t": "$s"}}]))) == 10334

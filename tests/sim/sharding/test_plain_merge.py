@@ -1,4 +1,4 @@
-"""The router decodes only the sort keys of the documents that it merges."""
+"""The router decodes at most the sort keys of the documents that it merges."""
 
 import pytest
 
@@ -29,3 +29,19 @@ async def test_a_plain_merge_decodes_only_sort_keys(cluster, monkeypatch, projec
         (n, 20_000) for n in range(11, -1, -1)
     ]
     assert sorted(decoded, key=lambda row: row["at"]) == [{"at": n} for n in range(12)]
+
+
+@pytest.mark.parametrize(
+    ("stages", "count"),
+    [([], 12), ([{"$skip": 3}], 9), ([{"$skip": 5}, {"$limit": 4}], 4), ([{"$skip": 12}], 0)],
+)
+@scripted
+async def test_results_that_no_stage_reads_are_not_decoded(cluster, monkeypatch, stages, count):
+    await cluster.shard([{"_id": n, "k": n % 2} for n in range(12)], [1])
+    await cluster.move(1, B)
+    monkeypatch.setattr("psdb_router.pipelines.shard_batches.bson_codec", None)
+    pipeline = [{"$set": {"twice": {"$multiply": ["$_id", 2]}}}, {"$unwind": "$k"}, *stages]
+    reply = await cluster.inner.command(DB, {"aggregate": "c", "pipeline": pipeline, "cursor": {}})
+    found = reply["cursor"]["firstBatch"]
+    assert len({row["_id"] for row in found}) == len(found) == count
+    assert all(row["twice"] == 2 * row["_id"] for row in found)

@@ -75,7 +75,9 @@ async def aggregate(request: Request[Router], placement: ChunkMap | ShardTarget)
     split = split_for(placement, compiled)
     run = ports.start(split.merger, env)
     shape_hash = hash_of(shape_of_command(body, body["$db"]))
-    batches = await open_pipeline(ports, body, placement, shards, split, run, shape_hash)
+    batches = await open_pipeline(
+        ports, body, placement, shards, split, run, shape_hash, encodes=True
+    )
     return await first_batch(request, RoutedSource(ports, batches), ns, size)
 
 
