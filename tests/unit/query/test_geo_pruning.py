@@ -180,6 +180,8 @@ def test_deferred_validation_matches_only_valid_polygons(seed: int) -> None:
 
 def test_a_polygon_that_does_not_match_is_not_validated() -> None:
     test = match.intersects(shape("Polygon", [sawtooth(30, 10)]))
+    # The first large document compiles a pattern. Another polygon keeps `value` out of the cache.
+    assert not test({"type": "Polygon", "coordinates": [sawtooth(1, 200)]})
     value = {"type": "Polygon", "coordinates": [sawtooth(0, 200)]}
     assert calls_of(lambda: test(value)) < 0.6 * calls_of(lambda: parse_geometry(value))
 
