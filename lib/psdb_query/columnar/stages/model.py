@@ -115,7 +115,7 @@ class ColumnStage(Generic[S]):
 
 
 class ColumnTransform(ColumnStage[S]):
-    """A stateless stage, so that each batch can fall back on its own."""
+    """A stage whose rows are independent, so that any part of a batch can fall back on its own."""
 
     _rows_max = sys.maxsize
 

@@ -21,7 +21,7 @@ from psdb_query.columnar.nested import with_path
 from psdb_query.columnar.ordering import collated, compare
 from psdb_query.columnar.segments import Ints, Mask
 from psdb_query.columnar.sorting import key_values
-from psdb_query.columnar.stages.model import BATCH_ROWS_MAX, Batches, ColumnTransform, stream_of
+from psdb_query.columnar.stages.model import BATCH_ROWS_MAX, Batches, ColumnStage, stream_of
 from psdb_query.columnar.windows import (
     KERNELS,
     WindowKernel,
@@ -125,7 +125,7 @@ def _rank(
     return ranked(values, keys, windows, ranking.n if has_n else None, last=ranking.last)
 
 
-class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
+class SetWindowFields(ColumnStage[SetWindowFieldsStage]):
     """Regroups its input so that no partition spans batches, which makes them independent."""
 
     def __init__(self, stage: SetWindowFieldsStage, later: Sequence[Stage]) -> None:
@@ -162,10 +162,18 @@ class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
             yield result
 
     async def _finish(self, batches: list[Column], run: Run) -> Batches:
-        if any(map(len, batches)):
-            async for result in self.process(Column.concat(batches), run):
-                for start in range(0, len(result), BATCH_ROWS_MAX):
-                    yield result.take(slice(start, start + BATCH_ROWS_MAX))
+        """Evaluate complete partitions, which must not be divided for row code either."""
+        if not any(map(len, batches)):
+            return
+        partitions = Column.concat(batches)
+        await run.ports.yield_point(len(partitions))
+        if (result := attempt(self._evaluate, partitions, run.env)) is None:
+            async for result in self.fall_back(stream_of([partitions]), run):
+                yield result
+            return
+        self.vectorized_rows += len(partitions)
+        for start in range(0, len(result), BATCH_ROWS_MAX):
+            yield result.take(slice(start, start + BATCH_ROWS_MAX))
 
     def _last_partition_start(self, before: list[Column], batch: Column, env: Env) -> int:
         """Return the row at which the batch's last partition starts, or -1 if that is earlier."""
@@ -177,7 +185,7 @@ class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
         expr = self.stage.partition_by or constant(None)
         return evaluate(expr, ColumnScope(batch, env)).null_if_missing()
 
-    def transform(self, batch: Column, env: Env) -> Column:
+    def _evaluate(self, batch: Column, env: Env) -> Column:
         is_first = self._changes(self._partition_keys(batch, env))
         first = run_starts(is_first)
         end = np.append(np.flatnonzero(is_first)[1:], len(batch))[np.cumsum(is_first) - 1]
