@@ -47,6 +47,7 @@ OF_SCRIPTS = "gatheredCalls"
 WATCHED = ("bulk", "constraints", "writes")
 """The areas whose change events and counters are compared too."""
 LEARN_EVERY = "psdb_server.dispatch.templates.LEARN_EVERY"
+LARGE_BYTES = "psdb_base.scheduling.pausing.LARGE_BYTES"
 SORT_MEMORY = "internalQueryMaxBlockingSortMemoryUsageBytes"
 
 
@@ -75,6 +76,8 @@ def compare(seed, uses, version=None):
     differences = []
     # Small thresholds make most documents large, and some shortcuts serve only small ones.
     thresholds = draw_thresholds(rng) if seed % 3 else {LEARN_EVERY: 1}
+    if area == "bulk" and seed % 3:  # otherwise none of its documents may count as wide
+        thresholds.setdefault(LARGE_BYTES, 600)
     with shrunk(thresholds), simulated(sharded=sharded, **options) as subject:
         for case, (answers, counters) in zip(cases, expected, strict=True):
             for _ in range(2):
