@@ -162,6 +162,9 @@ class Bounds(Struct, frozen=True):
             threshold = order.key(self._moved(base, bound))
             while edge < len(keys) and is_before(keys[edge], threshold):
                 edge += 1
+            # Thresholds can decrease: at the end of a month, and by rounding among mixed types.
+            while edge and not is_before(keys[edge - 1], threshold):
+                edge -= 1
             yield edge
 
     def _moved(self, base: Any, difference: Any) -> Any:

@@ -63,7 +63,7 @@ class WindowState(ABC):
 def slide(
     values: list[Any], windows: Iterator[Window], new: Callable[[], WindowState]
 ) -> Iterator[Any]:
-    """Yield the aggregate of each window. Windows must only move forward."""
+    """Yield the aggregate of each window. An edge that moves back stays where it was."""
     state = new()
     empty = new()
     first = end = 0

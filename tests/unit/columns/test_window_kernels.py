@@ -27,7 +27,7 @@ FUNCTIONS = [
     *({name: RANKING} for name in ("$top", "$bottom")),
     *({name: RANKING | {"n": 2}} for name in ("$topN", "$bottomN")),
 ]
-VALUES = [[1, 2, 3], [1, 1.0, Int64(1), 2.5, None], ["a", "b", 1, None]]
+VALUES = [[1, 2, 3], [1, 1.0, Int64(1), 2.5, None], ["a", "b", 1, None], [1, [2], {"a": 3}]]
 POSITIONS = {
     "int": lambda rng: rng.randrange(20),
     "whole": lambda rng: float(rng.randrange(-9, 9)),
@@ -70,7 +70,9 @@ async def _compare(documents, stage, context=DEFAULT_CONTEXT):
         expected = await _outcome(pipeline.run(batches(documents, 7), run))
     assert await _outcome(pipeline.run(batches(documents, 7), run)) == expected, stage
     columns = ColumnPipeline(pipeline)
-    assert await _outcome(columns.run(stream_of([stored_batch(documents)]), run)) == expected, stage
+    with shrunk({"psdb_query.columnar.stages.model.DECODE_ROWS": 4}):
+        actual = await _outcome(columns.run(stream_of([stored_batch(documents)]), run))
+    assert actual == expected, stage
     return len(columns.stages) == len(pipeline.stages) and columns.stages[-1].vectorized_rows > 0
 
 
@@ -101,6 +103,31 @@ def test_windows_with_a_collation_agree():
         assert vectorized > 25
 
     asyncio.run(scenario())
+
+
+def test_a_large_partition_without_a_kernel_stays_whole():
+    documents = [{"_id": n, "x": [n]} for n in range(3000)]
+    output = {"least": {"$min": "$x"}, "position": {"$documentNumber": {}}}
+    stage = {"$setWindowFields": {"sortBy": {"_id": 1}, "output": output}}
+    columns = ColumnPipeline(compile_pipeline([stage], DEFAULT_CONTEXT))
+    results = columns.run(stream_of([stored_batch(documents)]), Run(World(), {}))
+    assert asyncio.run(_outcome(results)) == [
+        encode(document | {"least": [0], "position": document["_id"] + 1}) for document in documents
+    ]
+    assert columns.stages[-1].fallback_rows == len(documents)
+
+
+def test_the_edge_of_a_range_can_move_back():
+    """An integer is moved in decimal arithmetic, which passes the double nearest to 1.7."""
+    documents = [{"_id": n, "t": t} for n, t in enumerate([1.7, 2, 2.0])]
+    output = {"w": {"$first": "$_id", "window": {"range": [-0.3, 1]}}}
+    stage = {"$setWindowFields": {"sortBy": {"t": 1}, "output": output}}
+    results = compile_pipeline([stage], DEFAULT_CONTEXT).run(
+        batches(documents, 7), Run(World(), {})
+    )
+    expected = [encode(one | {"w": w}) for one, w in zip(documents, [0, 1, 0], strict=True)]
+    assert asyncio.run(_outcome(results)) == expected
+    asyncio.run(_compare(documents, stage))
 
 
 def test_the_deviations_of_arrays_agree():
