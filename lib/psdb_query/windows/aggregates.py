@@ -84,8 +84,13 @@ def _parse_count(argument: Any, context: WindowContext) -> WindowFunction:
     bounds = context.bounds()
 
     def compute(_column: list[Any], partition: Partition) -> Iterator[Any]:
+        first = end = 0
         for window in partition.windows(bounds):
-            yield 0 if window is None else window[1] - window[0]
+            if window is None:
+                yield 0
+                continue
+            first, end = max(first, window[0]), max(end, window[1])  # the rows that `slide` holds
+            yield end - first
 
     return WindowFunction(None, compute, frozenset(), wants_sort_values=bounds.by_range)
 

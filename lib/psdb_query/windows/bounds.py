@@ -66,9 +66,9 @@ class Bounds(Struct, frozen=True):
     version: Version = LATEST
 
     def windows(self, count: int, sort_values: list[Any]) -> Iterator[Window]:
-        """Yield the window of each position in a partition. Neither end ever moves backward.
+        """Yield the window of each position in a partition.
 
-        `sort_values` is used only if `by_range` is set.
+        `sort_values` is used only if `by_range` is set. Only then can an edge move back.
         """
         if self.by_range:
             return self._by_range(sort_values)
@@ -104,11 +104,18 @@ class Bounds(Struct, frozen=True):
     def _by_range(self, values: list[Any]) -> Iterator[Window]:
         numbers = self._plain_numbers(values)
         firsts, ends = (self._edges(values, numbers, is_upper=side) for side in (False, True))
-        for base in values:
+        released = 0  # as in MongoDB, a row is gone once it and a window's start are both passed
+        for position, base in enumerate(values):
             if numbers is None:
                 self._check(base)
             first, end = next(firsts), next(ends)
-            yield (first, end) if first < end else None
+            if first < released:
+                first = released
+            if first < end:
+                released = min(position, first)
+                yield first, end
+            else:
+                yield None
 
     def _edges(
         self, values: list[Any], numbers: list[Any] | None, *, is_upper: bool

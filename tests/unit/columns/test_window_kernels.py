@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from datetime import UTC, datetime
 
 import pytest
 from bson import DatetimeMS, Int64
@@ -117,17 +118,41 @@ def test_a_large_partition_without_a_kernel_stays_whole():
     assert columns.stages[-1].fallback_rows == len(documents)
 
 
-def test_the_edge_of_a_range_can_move_back():
-    """An integer is moved in decimal arithmetic, which passes the double nearest to 1.7."""
-    documents = [{"_id": n, "t": t} for n, t in enumerate([1.7, 2, 2.0])]
-    output = {"w": {"$first": "$_id", "window": {"range": [-0.3, 1]}}}
-    stage = {"$setWindowFields": {"sortBy": {"t": 1}, "output": output}}
-    results = compile_pipeline([stage], DEFAULT_CONTEXT).run(
-        batches(documents, 7), Run(World(), {})
-    )
-    expected = [encode(one | {"w": w}) for one, w in zip(documents, [0, 1, 0], strict=True)]
-    assert asyncio.run(_outcome(results)) == expected
-    asyncio.run(_compare(documents, stage))
+def _dates(*times):
+    return [DatetimeMS(datetime(2024, *time, tzinfo=UTC)) for time in times]
+
+
+@pytest.mark.parametrize(
+    ("positions", "window", "firsts", "counts"),
+    [
+        # An integer is moved in decimal arithmetic, which passes the double nearest to 1.7.
+        ([1.7, 2, 2.0], {"range": [-0.3, 1]}, [0, 1, 1], [3, 2, 2]),
+        (
+            _dates((2, 29, 12), (3, 29, 20), (3, 30, 6)),
+            {"range": [-1, 0], "unit": "month"},
+            [0, 1, 1],
+            [1, 1, 2],
+        ),
+        (
+            _dates((1, 30, 20), (1, 31, 6), (2, 29, 12), (3, 1)),
+            {"range": [1, 2], "unit": "month"},
+            [3, 2, None, None],
+            [1, 1, 0, 0],
+        ),
+    ],
+)
+def test_the_edge_of_a_range_moves_back_as_in_mongodb(positions, window, firsts, counts):
+    documents = [{"_id": n, "t": t} for n, t in enumerate(positions)]
+    cases = ({"$first": "$_id"}, firsts), ({"$count": {}}, counts), ({"$sum": 1}, counts)
+    for function, values in cases:
+        output = {"w": function | {"window": window}}
+        stage = {"$setWindowFields": {"sortBy": {"t": 1}, "output": output}}
+        results = compile_pipeline([stage], DEFAULT_CONTEXT).run(
+            batches(documents, 7), Run(World(), {})
+        )
+        expected = [encode(one | {"w": w}) for one, w in zip(documents, values, strict=True)]
+        assert asyncio.run(_outcome(results)) == expected, function
+        asyncio.run(_compare(documents, stage))
 
 
 def test_the_deviations_of_arrays_agree():
