@@ -67,8 +67,11 @@ def selected(document: Document, selection: Selection) -> Document:
     """Return the part of an object that a selection reads."""
     if selection is None:
         return document
-    return {
-        name: selected(value, inner) if type(value) is dict else value
-        for name, inner in selection.items()
-        if (value := document.get(name, MISSING)) is not MISSING
-    }
+    result = {}
+    for name, inner in selection.items():
+        value = document.get(name, MISSING)
+        if type(value) is JavaScript:  # its source can read any field through `obj`
+            return document
+        if value is not MISSING:
+            result[name] = selected(value, inner) if type(value) is dict else value
+    return result

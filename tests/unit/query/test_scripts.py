@@ -426,3 +426,9 @@ def test_where_gives_the_same_answers_with_only_the_named_fields(engine: Scripts
     assert selected(documents[-1], selection_of("this.a.b > 0")) == {"a": {"b": 1}}
     assert selection_of("twice(this.b)", stored) == {"b": None}
     assert selection_of("outer() && this.b", stored) == {"a": None, "b": None}
+
+
+@pytest.mark.parametrize("source", ["this.f.call(null) == 5", "[1].map(this.f)[0] == 5"])
+def test_a_function_in_a_document_can_read_its_other_fields(engine: Scripts, source: str) -> None:
+    document = {"x": 5, "f": JavaScript("function() { return obj.x; }")}
+    assert engine.compile_where(source)(document, {})
