@@ -2,8 +2,8 @@
 #
 # It builds without BuildKit. That builder runs every stage that precedes the target, so `slim`
 # comes before the stages that need Node or conda-forge.
-ARG PYTHON_IMAGE=python:3.13-slim-bookworm
-ARG NODE_IMAGE=node:22-bookworm-slim
+ARG PYTHON_IMAGE=python:3.14-slim-bookworm
+ARG NODE_IMAGE=node:26-bookworm-slim
 
 FROM ${PYTHON_IMAGE} AS build
 WORKDIR /src
@@ -48,13 +48,16 @@ FROM base AS slim
 COPY --from=build /psdb/ /
 
 FROM ${NODE_IMAGE} AS shell
-RUN npm install --no-audit --no-fund --ignore-scripts --prefix /opt/mongosh mongosh@2.12.0
+RUN npm install --no-audit --no-fund --ignore-scripts --prefix /opt/mongosh mongosh@2.14.4
 
 FROM base AS full
 COPY --from=shell /usr/local/bin/node /usr/local/bin/node
 COPY --from=shell /opt/mongosh /opt/mongosh
 COPY psdb/container/database_tools.py /usr/local/src/
 ARG CONDA_CHANNEL=https://conda.anaconda.org/conda-forge
-RUN python /usr/local/src/database_tools.py "$CONDA_CHANNEL" /usr \
+# Node needs libatomic.
+RUN apt-get update && apt-get install --yes --no-install-recommends libatomic1 \
+ && rm -rf /var/lib/apt/lists/* \
+ && python /usr/local/src/database_tools.py "$CONDA_CHANNEL" /usr \
  && printf 'mongosh:\n  forceDisableTelemetry: true\n' > /etc/mongosh.conf
 COPY --from=build /psdb/ /

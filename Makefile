@@ -196,7 +196,7 @@ dist:
 	.ci/dist
 
 # Each lock serves every platform and version of Python.
-LOCK = $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
+LOCK = $(BIN)/uv pip compile --quiet --universal --python-version 3.14 --generate-hashes \
   --custom-compile-command "make lock" $(ARGS)
 lock:
 	$(LOCK) pyproject.toml --extra dev --output-file requirements.lock

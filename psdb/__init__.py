@@ -70,7 +70,7 @@ def open_async(
 ) -> PendingClient:
     """Open a database as `open` does, for a `pymongo.AsyncMongoClient`.
 
-    Use the result with `await` or `async with`. Requires PyMongo 4.9 or newer.
+    Use the result with `await` or `async with`.
     """
     from psdb.embedded.async_client import PendingClient
     from psdb.embedded.lease import for_client

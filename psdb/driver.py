@@ -24,10 +24,10 @@ class Own:
 
 
 def client_classes() -> list[type]:
-    """Return PyMongo's `MongoClient`, and its `AsyncMongoClient` if it has one."""
+    """Return PyMongo's `MongoClient` and `AsyncMongoClient`."""
     classes = (one for one in BaseObject.__subclasses__() if one.__module__.startswith("pymongo."))
     by_name = {one.__name__: one for one in classes}
-    return [by_name[name] for name in ("MongoClient", "AsyncMongoClient") if name in by_name]
+    return [by_name["MongoClient"], by_name["AsyncMongoClient"]]
 
 
 def subclass(name: str, module: str, *bases: type) -> type:

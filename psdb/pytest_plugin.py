@@ -527,8 +527,6 @@ def async_mongo_db(
     request: pytest.FixtureRequest, _psdb_server: Host
 ) -> AsyncDatabase[dict[str, Any]]:
     """Like `mongo_db`, but an `AsyncDatabase`. Requires pytest-asyncio or anyio."""
-    if not hasattr(libraries.pymongo, "AsyncMongoClient"):
-        pytest.fail("async_mongo_db needs PyMongo 4.9 or newer", pytrace=False)
     library = "anyio" if "anyio_backend" in request.fixturenames else "asyncio"
     found: Any = request.getfixturevalue(f"_psdb_{library}_db")
     if hasattr(found, "__anext__"):

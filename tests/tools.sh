@@ -19,7 +19,7 @@ if ! { [ -x node_modules/.bin/mongosh ] && [ -d node_modules/world-countries ] &
   && [ -d node_modules/@mongodb-js/explain-plan-helper ]; } \
   && has_installer npm "mongosh and a browser"; then
   npm install --no-audit --no-fund --loglevel=error --no-save --prefix . \
-    mongosh@2.12.0 world-countries@5.1.0 playwright-core@1.64.1 @mongodb-js/explain-plan-helper@1.5.15
+    mongosh@2.14.4 world-countries@5.1.0 playwright-core@1.66.1 @mongodb-js/explain-plan-helper@1.5.15
 fi
 if [ ! -x .tools/bin/mongodump ] && ! command -v mongodump >/dev/null \
   && has_installer micromamba "mongodump and the other database tools"; then

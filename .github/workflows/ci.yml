@@ -23,10 +23,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11"]
+        python: ["3.14"]
         stages: [lint test lowest docs, external parity, workloads]
         include:
-          - {python: "3.13", stages: test}  # the version in the image
           - {python: "3.15", stages: test}
     steps:
       - uses: actions/checkout@v6
@@ -40,7 +39,7 @@ jobs:
           cache-dependency-path: requirements.lock
       - uses: actions/setup-node@v6
         with:
-          node-version: "22"
+          node-version: "26"
       - name: Install micromamba, for MongoDB and its tools
         run: |
           "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/mamba" \

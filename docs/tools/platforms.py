@@ -23,7 +23,7 @@ from psdb_base.optional import PACKAGES
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 PAGE: Final = ROOT / "docs/reference/limits.md"
-MINOR_VERSIONS: Final = range(11, 16)
+MINOR_VERSIONS: Final = range(14, 16)
 _HEADER: Final = "| Platform | Python | Omitted | Needs a compiler | `make test` also compiles |\n"
 _PURE_FALLBACKS: Final = {"google-crc32c", "pymongo", "pyyaml", "watchdog"}
 """Their source archives install without a compiler."""

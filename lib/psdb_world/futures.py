@@ -18,8 +18,8 @@ def retrieve_error(done: asyncio.Future[Any]) -> None:
 def shield(work: Awaitable[T]) -> asyncio.Future[T]:
     """Like `asyncio.shield`, but never log the exception of `work`.
 
-    From Python 3.14 on, `asyncio.shield` logs a traceback if the work fails after one waiter has
-    been cancelled. Here that is routine: waiters poll with timeouts, and killed work fails.
+    `asyncio.shield` logs a traceback if the work fails after one waiter has been cancelled.
+    Here that is routine: waiters poll with timeouts, and killed work fails.
     """
     inner = asyncio.ensure_future(work)
     if inner.done():

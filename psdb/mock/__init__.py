@@ -32,17 +32,18 @@ from pymongo.errors import (
 )
 from pymongo.write_concern import WriteConcern
 
-from psdb.mock import clients, gridfs, store
-from psdb.mock.clients import MongoClient
+from psdb.mock import gridfs, store
+from psdb.mock.clients import AsyncMongoClient, MongoClient
 from psdb.mock.patching import patch
 from psdb_base.limits import MONGODB_VERSION as SERVER_VERSION
 from psdb_base.version import PSDB_VERSION as __version__
 
 __all__ = [
-    "SERVER_VERSION", "BulkWriteError", "Collection", "CollectionInvalid", "ConfigurationError",
-    "Database", "DuplicateKeyError", "InvalidName", "InvalidOperation", "InvalidURI", "MongoClient",
-    "ObjectId", "OperationFailure", "PyMongoError", "WriteConcern", "WriteError", "__version__",
-    "gridfs", "ignore_feature", "patch", "store", "utcnow", "warn_on_feature",
+    "SERVER_VERSION", "AsyncMongoClient", "BulkWriteError", "Collection", "CollectionInvalid",
+    "ConfigurationError", "Database", "DuplicateKeyError", "InvalidName", "InvalidOperation",
+    "InvalidURI", "MongoClient", "ObjectId", "OperationFailure", "PyMongoError", "WriteConcern",
+    "WriteError", "__version__", "gridfs", "ignore_feature", "patch", "store", "utcnow",
+    "warn_on_feature",
 ]  # fmt: skip
 _FEATURES: Final = ("array_filters", "collation", "let", "session")
 _PYMONGO_MODULES: Final = (
@@ -58,10 +59,6 @@ _MODULES: Final = {
 }
 globals().update(_MODULES)
 sys.modules.update({f"{__name__}.{name}": module for name, module in _MODULES.items()})
-
-if hasattr(clients, "AsyncMongoClient"):  # since PyMongo 4.9
-    AsyncMongoClient = clients.AsyncMongoClient
-    __all__ += ["AsyncMongoClient"]
 
 
 def ignore_feature(feature: str) -> None:

@@ -26,7 +26,6 @@ from typing import Final, NamedTuple
 
 from psdb.shell import syntax
 from psdb.shell.tokens import STRING, Token, token_trees
-from psdb_base.possessive import any_number_of
 
 _KEYWORD: Final = re.compile(r"\b(?:async|constructor|eval|typeof)\b")
 _STRING_OR_TEST: Final = re.compile(rf"{STRING}|([!?]|&&|\|\||==|\b(?:Boolean|if|in|while)\b)")
@@ -46,7 +45,7 @@ def _data_pattern(depth: int) -> str:
     """Return a pattern for brackets that hold only literals and calls, and so need no edit."""
     word = r"(?!(?:async|await|Boolean|constructor|eval|if|in|sleep|typeof|while|yield)\b)[\w$]+"
     inner = f"|{_data_pattern(depth - 1)}" if depth else ""
-    content = any_number_of(rf"[\s,:.+-]+|{STRING}|{word}|//.*|/\*(?s:.*?)\*/{inner}")
+    content = rf"(?:[\s,:.+-]+|{STRING}|{word}|//.*|/\*(?s:.*?)\*/{inner})*+"
     return rf"[(\[{{]{content}[)\]}}]"
 
 

@@ -26,7 +26,6 @@ from psdb.shell.commands import COMMANDS
 from psdb.shell.instrumentation import instrument
 from psdb.shell.tokens import REGEX, SPACE, STRING, skip_space
 from psdb.tools.notation import NotationError, Parser
-from psdb_base.possessive import any_number_of
 from psdb_base.text_files import detect_encoding, encoding_label
 
 _OPERATOR: Final = r"(?:[-+*/%&|?!<>]*=|[.,?:]|&&|\|\|)"
@@ -49,7 +48,7 @@ _BLOCK: Final = re.compile(r"\{|(?:async\s+)?function\b")
 _ASSIGNMENT: Final = re.compile(r"[\w$.]+(?:\[.*?\][\w$.]*)?\s*(?:\?\?|\|\|)?=(?![=>])")
 _RECEIVER: Final = re.compile(r"(?!db\b)[A-Za-z_$][\w$]*(?=\s*\.)")
 _CLOSING_LINE: Final = re.compile(r"\n[)\]}]")
-_IN_TEMPLATE: Final = any_number_of(r"[^`\\]|\\(?s:.)")
+_IN_TEMPLATE: Final = r"(?:[^`\\]|\\(?s:.))*+"
 _TOKEN: Final = re.compile(
     rf"""{STRING}|`{_IN_TEMPLATE}`|//.*|/\*(?s:.*?)\*/"""
     # A slash after an operand is a division, and any other begins a regular expression.

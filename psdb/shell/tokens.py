@@ -10,12 +10,10 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from psdb_base.possessive import any_number_of
-
-_IN_DOUBLE_QUOTES: Final = any_number_of(r'[^"\\\n]|\\(?s:.)')
-_IN_SINGLE_QUOTES: Final = any_number_of(r"[^'\\\n]|\\(?s:.)")
-_IN_CLASS: Final = any_number_of(r"[^]\\\n]|\\.")
-_IN_REGEX: Final = any_number_of(rf"[^/\\[\n]|\\.|\[{_IN_CLASS}\]")
+_IN_DOUBLE_QUOTES: Final = r'(?:[^"\\\n]|\\(?s:.))*+'
+_IN_SINGLE_QUOTES: Final = r"(?:[^'\\\n]|\\(?s:.))*+"
+_IN_CLASS: Final = r"(?:[^]\\\n]|\\.)*+"
+_IN_REGEX: Final = rf"(?:[^/\\[\n]|\\.|\[{_IN_CLASS}\])*+"
 STRING: Final = f"\"{_IN_DOUBLE_QUOTES}\"|'{_IN_SINGLE_QUOTES}'"
 REGEX: Final = f"/{_IN_REGEX}/"
 SPACE: Final = re.compile(r"(?:\s+|//.*|/\*(?s:.*?)\*/)*")
@@ -24,7 +22,7 @@ _OPERAND: Final = rf"{STRING}|\.?\d[\w.]*|[\w$#]+|\+\+|--"
 _OPERATOR: Final = r"=>|[!=]==?|(?:&&|\|\||\?\?)=?|\?\.(?!\d)|\.\.\.|."
 _AFTER_OPERAND: Final = re.compile(rf"(?P<operand>{_OPERAND})|{_OPERATOR}")
 _AFTER_OPERATOR: Final = re.compile(rf"(?P<operand>{REGEX}\w*|{_OPERAND})|{_OPERATOR}")
-_TEMPLATE_TEXT: Final = re.compile(any_number_of(r"[^`\\$]|\\(?s:.)|\$(?!\{)") + r"(?:`|\$\{)")
+_TEMPLATE_TEXT: Final = re.compile(r"(?:[^`\\$]|\\(?s:.)|\$(?!\{))*+(?:`|\$\{)")
 _BEFORE_OPERAND: Final = re.compile(
     "await|case|delete|do|else|in|instanceof|new|return|throw|typeof|void|yield"
 )

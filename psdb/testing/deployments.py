@@ -243,11 +243,8 @@ class Deployment:
     def async_client(self, **options: Any) -> AsyncMongoClient[dict[str, Any]]:
         """Return a new `AsyncMongoClient`, with the same defaults as `client`.
 
-        The client is closed at the end of the deployment's `async with` block. Requires PyMongo 4.9
-        or newer.
+        The client is closed at the end of the deployment's `async with` block.
         """
-        if not hasattr(libraries.pymongo, "AsyncMongoClient"):
-            raise DeploymentError("async_client() needs pymongo 4.9 or newer")
         options = {"heartbeatFrequencyMS": HEARTBEAT_MS, **options}
         client: AsyncMongoClient[dict[str, Any]] = psdb.driver.AsyncMongoClient(self.uri, **options)
         self._async_clients.append(client)

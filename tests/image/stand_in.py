@@ -71,6 +71,8 @@ def _add_python(prefix, version):
 
 
 def _add_node(prefix, _version):
+    install = ["apt-get", "install", "--yes", "--no-install-recommends", "libatomic1"]
+    subprocess.run(["chroot", prefix.parents[1], *install], check=True)
     shutil.copy(shutil.which("node"), prefix / "bin/node")
     shutil.copytree(Path(shutil.which("npm")).resolve().parents[1], prefix / "lib/npm")
     (prefix / "bin/npm").symlink_to("../lib/npm/bin/npm-cli.js")

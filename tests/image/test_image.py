@@ -119,7 +119,7 @@ def test_the_contents_of_the_image(single):
     with single() as project:
         project.up()
         lines = re.findall(r"(?m)^\w[^\\]+", (ROOT / "requirements-image.lock").read_text())
-        image = {"sys_platform": "linux", "python_full_version": "3.13.0"}
+        image = {"sys_platform": "linux", "python_full_version": "3.14.0"}
         locked = [
             f"{one.name}{one.specifier}"
             for one in map(Requirement, lines)

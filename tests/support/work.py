@@ -16,7 +16,7 @@ _CALLBACK = asyncio.Handle._run.__code__
 
 def calls_of(work: Callable[[], object]) -> int:
     """Return the number of function calls, including built-in ones, that `work` makes."""
-    with LoopWork() as counted:  # from Python 3.12, cProfile also counts other threads
+    with LoopWork() as counted:  # cProfile also counts other threads
         work()
     return counted.total
 

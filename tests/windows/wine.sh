@@ -13,7 +13,7 @@ export WINEPATH="Z:$python;Z:$python/Library/bin"
 
 install() {
   rm -rf "$cache"
-  micromamba create --quiet --yes --prefix "$python" --platform win-64 -c conda-forge python=3.11
+  micromamba create --quiet --yes --prefix "$python" --platform win-64 -c conda-forge python=3.14
   # pip evaluates environment markers for the machine that it runs on, so they are applied here.
   .venv/bin/python - >"$cache/requirements.txt" <<'PYTHON'
 import tomllib
@@ -26,7 +26,7 @@ for needed in requirements:
         print(needed.name, needed.specifier)
 PYTHON
   .venv/bin/pip install --quiet --disable-pip-version-check --no-compile --only-binary :all: \
-    --platform win_amd64 --python-version 3.11 --target "$python/Lib/site-packages" \
+    --platform win_amd64 --python-version 3.14 --target "$python/Lib/site-packages" \
     -r "$cache/requirements.txt" colorama pytest trustme
   for directory in . lib router shardsvr configsvr; do
     echo "Z:$root/$directory"

@@ -32,7 +32,6 @@ from psdb_base.encoding.short_elements import SHORT_VALUE_BYTES, skip_short_elem
 from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
 from psdb_base.limits import NESTING_STORED_MAX
-from psdb_base.possessive import any_number_of
 from psdb_base.scheduling.pausing import (
     BYTES_PER_STEP,
     LARGE_BYTES,
@@ -387,9 +386,9 @@ _PACE_BYTES: Final = 16 * 1024
 _SEARCHED_BYTES_MIN: Final = 8 * 1024
 """In a smaller document, one pass over all bytes is faster than a search for each type."""
 _LEAVES: Final = re.compile(
-    any_number_of(
-        rb"[\x01\x09\x11\x12][^\0]*+\0.{8}|\x10[^\0]*+\0.{4}|\x07[^\0]*+\0.{12}"
-        rb"|\x08[^\0]*+\0.|[\x06\x0a\x7f\xff][^\0]*+\0|\x13[^\0]*+\0.{16}"
+    (
+        rb"(?:[\x01\x09\x11\x12][^\0]*+\0.{8}|\x10[^\0]*+\0.{4}|\x07[^\0]*+\0.{12}"
+        rb"|\x08[^\0]*+\0.|[\x06\x0a\x7f\xff][^\0]*+\0|\x13[^\0]*+\0.{16})*+"
     ),
     re.DOTALL,
 )

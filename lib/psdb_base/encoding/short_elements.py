@@ -6,8 +6,6 @@ import re
 from functools import cache
 from typing import Final
 
-from psdb_base.possessive import any_number_of
-
 FIXED_SIZES: Final = {0x01: 8, 0x07: 12, 0x08: 1, 0x09: 8, 0x0A: 0, 0x10: 4, 0x11: 8, 0x12: 8}
 """The size of a value by its type, for the common types."""
 SHORT_VALUE_BYTES: Final = 100
@@ -24,7 +22,7 @@ def short_elements() -> re.Pattern[bytes]:
     fixed = b"|".join(
         rb"\x%02x[^\0]*+.{%d}" % (kind, size + 1) for kind, size in FIXED_SIZES.items()
     )
-    pattern = any_number_of(rb"%b|\x02[^\0]*+\0(?:%b)|[\x03\x04][^\0]*+\0(?:%b)")
+    pattern = rb"(?:%b|\x02[^\0]*+\0(?:%b)|[\x03\x04][^\0]*+\0(?:%b))*+"
     return re.compile(pattern % (fixed, values(4), values(0)), re.DOTALL)
 
 

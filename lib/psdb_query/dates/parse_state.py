@@ -58,7 +58,7 @@ def iso_instant(text: str, zone: Zone) -> int | None:
         time = datetime.fromisoformat(text)
     except ValueError:
         return None
-    if text[11:13] == "24":  # which Python accepts from version 3.14
+    if text[11:13] == "24":  # which Python accepts
         return None
     if time.tzinfo is None:
         return zone.instant((time - _EPOCH) // _MILLISECOND)

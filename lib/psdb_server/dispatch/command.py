@@ -27,20 +27,13 @@ from psdb_server.node_base import NodeBase
 from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
-    import typing_extensions
-
     from psdb_server.arguments.generic_values import Generic
     from psdb_server.dispatch.operations import Operation
     from psdb_wire.connection import Connection
     from psdb_wire.frames import Message
     from psdb_world.log import Logger
 
-    NodeT_co = typing_extensions.TypeVar(
-        "NodeT_co", bound=NodeBase, covariant=True, default=NodeBase
-    )
-else:  # `typing.TypeVar` takes a default only from Python 3.13 on
-    NodeT_co = TypeVar("NodeT_co", covariant=True)
-
+NodeT_co = TypeVar("NodeT_co", bound=NodeBase, covariant=True, default=NodeBase)
 T = TypeVar("T")
 
 

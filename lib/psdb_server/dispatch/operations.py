@@ -42,23 +42,15 @@ class Execution(Protocol):
 
 
 if TYPE_CHECKING:
-    import typing_extensions
-
     from psdb_server.auth.grants import Grants
     from psdb_server.optimizations import Optimizations
     from psdb_wire.budget import Ticket
     from psdb_wire.connection import Connection
     from psdb_world.ports import Clock
 
-    SnapshotT = typing_extensions.TypeVar("SnapshotT", default=Any)
-    TransactionT = typing_extensions.TypeVar("TransactionT", default=Any)
-    ExecutionT = typing_extensions.TypeVar("ExecutionT", bound=Execution, default=Any)
-else:  # `typing.TypeVar` takes a default only from Python 3.13 on
-    SnapshotT = TypeVar("SnapshotT")
-    TransactionT = TypeVar("TransactionT")
-    ExecutionT = TypeVar("ExecutionT")
-
-
+SnapshotT = TypeVar("SnapshotT", default=Any)
+TransactionT = TypeVar("TransactionT", default=Any)
+ExecutionT = TypeVar("ExecutionT", bound=Execution, default=Any)
 T = TypeVar("T")
 
 _CHECK_SECONDS: Final = 0.1

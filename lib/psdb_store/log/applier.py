@@ -29,7 +29,6 @@ from psdb_base.encoding.extjson import from_json
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.possessive import any_number_of
 from psdb_base.scheduling.pausing import (
     LARGE_BYTES,
     LONG_SCAN_BYTES,
@@ -65,8 +64,8 @@ The effects of a `prepare` wait for its `commit` or `abort`.
 LARGE_ENTRY_BYTES: Final = 1024 * 1024
 """A follower computes a larger entry in slices, and yields after this much of smaller ones."""
 _READ_RECORD: Final = re.compile(
-    rb'{"(?:op":"[ud]","ns":"%b"|versions":\[[a-z",]+\]),"ui":"([0-9a-f]{32})","rid":(\d+)'
-    % any_number_of(rb'[^"\\]|\\.')
+    rb'{"(?:op":"[ud]","ns":"(?:[^"\\]|\\.)*+"|versions":\[[a-z",]+\])'
+    rb',"ui":"([0-9a-f]{32})","rid":(\d+)'
 )
 """A record that an entry updates, deletes, or names as its retry image."""
 _parse: Final = msgspec.json.Decoder(dict[str, Any]).decode

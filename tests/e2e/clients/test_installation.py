@@ -53,13 +53,13 @@ def serving(path, env, *flags, crashes=True):
 
 @pytest.mark.parametrize("unsuitable", ["*", "*ensurepip*", "*libc*"])
 def test_make_skips_an_unsuitable_python(tmp_path, unsuitable):
-    for name, failing in (("python3.11", unsuitable), ("python3", unsuitable), ("python3.14", "x")):
+    for name, failing in (("python3.14", unsuitable), ("python3", unsuitable), ("python3.15", "x")):
         text = f'#!/bin/sh\ncase "$*" in {failing}) exit 127;; -m*) echo {name}; exit 1;; esac'
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
     command = [ROOT / ".ci/venv", tmp_path / "venv"]
     done = subprocess.run(command, env={"PATH": tmp_path}, capture_output=True, text=True)
-    assert done.stdout == "python3.14\n"
+    assert done.stdout == "python3.15\n"
 
 
 def test_each_feature_names_its_missing_package(tmp_path, bare):

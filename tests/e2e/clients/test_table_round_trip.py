@@ -125,7 +125,10 @@ def edit(data: bytes, kind: str, row: int, column: str, value: Any) -> bytes:
         csv.writer(text, delimiter=delimiter, quoting=csv.QUOTE_ALL).writerows(rows)
         return text.getvalue().encode()
     book = CalamineWorkbook.from_filelike(io.BytesIO(data))
-    rows, *hidden = (book.get_sheet_by_name(name).to_python() for name in book.sheet_names)
+    rows, *hidden = (
+        book.get_sheet_by_name(name, load_merged_cells=False).to_python()
+        for name in book.sheet_names
+    )
     rows[row + 1][rows[0].index(column)] = worksheet_cell(value)
     out = io.BytesIO()
     options = {"strings_to_formulas": False, "default_date_format": "yyyy-mm-dd", "in_memory": True}
@@ -285,7 +288,9 @@ def test_a_workbook_writes_only_its_edited_cells(server, things, tmp_path) -> No
     file = tmp_path / "things.xlsx"
     psdb(server, "export", "-c", "things", "-o", str(file))
     exported = file.read_bytes()
-    record = CalamineWorkbook.from_filelike(io.BytesIO(exported)).get_sheet_by_index(1)
+    record = CalamineWorkbook.from_filelike(io.BytesIO(exported)).get_sheet_by_index(
+        1, load_merged_cells=False
+    )
     assert "secret" not in str(record.to_python())
     things.update_one({"_id": 1}, {"$set": {"price": 11}})
     things.update_one({"_id": 3}, {"$set": {"added": True}})

@@ -14,6 +14,7 @@ import re
 import signal
 import subprocess
 import sys
+import tarfile
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,8 +22,6 @@ from typing import Final
 
 import msgspec
 import pymongo
-
-from support.archives import open_archive
 
 ROOT: Final = Path(__file__).resolve().parents[3]
 CACHE: Final = ROOT / ".cache" / "compat"
@@ -99,7 +98,7 @@ def _unpack(archive: Path) -> None:
     """Unpack only the tests, which would otherwise import the adjacent package source."""
     unfinished = FOLDER.with_suffix(".unpacking")
     prefix = f"pymongo-{VERSION}/"
-    with open_archive(archive) as tar:
+    with tarfile.open(archive) as tar:
         for member in tar.getmembers():
             name = member.name.removeprefix(prefix)
             if name.startswith("test/") or name == "pyproject.toml":

@@ -217,7 +217,9 @@ def test_a_download_has_all_results(page: Page, db: Database[Any], tmp_path: Pat
     assert list(map(bson.encode, canonical)) == list(map(bson.encode, expected))
     rows = list(csv.reader(io.StringIO((tmp_path / "csv/work.sales.csv").read_text())))
     assert (len(rows), rows[0], rows[1]) == (41, ["_id", "'=a", "big"], ["59", "'=1+1", "59"])
-    sheet = CalamineWorkbook.from_path(tmp_path / "xlsx/work.sales.xlsx").get_sheet_by_index(0)
+    sheet = CalamineWorkbook.from_path(tmp_path / "xlsx/work.sales.xlsx").get_sheet_by_index(
+        0, load_merged_cells=False
+    )
     assert sheet.to_python()[1:] == [list(row.values()) for row in expected]
 
 

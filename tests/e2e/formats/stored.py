@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import base64
 import json
+import tarfile
 from pathlib import Path
 
 import bson
 
 from e2e.formats.contents import Ask, answer, contents, validated
 from psdb_base.documents.values import Document
-from support.archives import open_archive
 
 HERE = Path(__file__).resolve().parent
 RELEASES = sorted(path.name for path in HERE.iterdir() if list(path.glob("*.tar.xz")))
@@ -30,14 +30,14 @@ class Stored:
 
     def unpack(self, directory: Path) -> Path:
         """Extract the files into a directory."""
-        with open_archive(self._archive) as archive:
+        with tarfile.open(self._archive) as archive:
             archive.extractall(directory)
         return directory
 
     def files(self, below: str, root: str) -> dict[str, bytes]:
         """Return the files under a directory in the form that a simulated disk uses."""
         found = {}
-        with open_archive(self._archive) as archive:
+        with tarfile.open(self._archive) as archive:
             for member in archive:
                 if member.isfile() and member.name.startswith(below):
                     file = archive.extractfile(member)

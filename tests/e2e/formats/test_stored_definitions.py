@@ -6,6 +6,7 @@ definition in it is one that MongoDB rejects, or that has another meaning there.
 
 from __future__ import annotations
 
+import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,6 @@ import pytest
 from bson.decimal128 import Decimal128
 from pymongo import MongoClient
 
-from support.archives import open_archive
 from support.errors import code_of
 from support.replication_kit import Replicas
 from support.servers import Server
@@ -26,7 +26,7 @@ ARCHIVE = Path(__file__).with_name("definitions-24810ff.tar.xz")
 @pytest.fixture(scope="module")
 def stored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     data = tmp_path_factory.mktemp("definitions") / "data"
-    with open_archive(ARCHIVE) as archive:
+    with tarfile.open(ARCHIVE) as archive:
         archive.extractall(data)
     with (
         Server(["shardsvr", "--dbpath", str(data)], data) as server,
@@ -66,7 +66,7 @@ def test_a_hashed_index_finds_a_fractional_decimal(stored: Any) -> None:
 
 @pytest.mark.long
 def test_a_new_member_receives_every_definition_and_document(tmp_path: Path) -> None:
-    with open_archive(ARCHIVE) as archive:
+    with tarfile.open(ARCHIVE) as archive:
         archive.extractall(tmp_path / "m0")
     with Replicas(tmp_path, 2) as replicas:
         replicas.initiate()

@@ -135,7 +135,7 @@ def test_node(server, version):
 @every_driver
 @pytest.mark.external
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("version", ["3.12.14", "4.0.6", "4.2.3", "4.11.5", "5.5.1"])
+@pytest.mark.parametrize("version", ["3.12.14", "4.0.6", "4.2.3", "4.11.5", "5.17.0"])
 def test_java(server, version):
     jars = java_packages("org.mongodb", "mongodb-driver-sync", version) / "*"
     check(server, require("java"), "--class-path", jars, PROGRAMS / "Client.java")
@@ -145,11 +145,11 @@ def go_program(name):
     """Build a program of `PROGRAMS`, and return its path."""
     require("go")
     script = (
-        'cp "$0" . && go mod init client && go get go.mongodb.org/mongo-driver/v2@v2.3.0 '
+        'cp "$0" . && go mod init client && go get go.mongodb.org/mongo-driver/v2@v2.11.0 '
         "&& go mod tidy && go build"
     )
     command = ["sh", "-c", script, PROGRAMS / f"{name}.go"]
-    return installed(f"go-2.3.0-{name}", lambda _: command) / "client"
+    return installed(f"go-2.11.0-{name}", lambda _: command) / "client"
 
 
 @every_driver

@@ -14,7 +14,6 @@ from psdb.testing.hosts import with_database
 from psdb.testing.seeding import SeedError, seed
 from support.forking import run_psdb
 from support.plugin_kit import run
-from support.pymongo_versions import needs_async_client
 from support.replication_kit import free_ports
 
 PRELUDE = """
@@ -95,15 +94,6 @@ def test_failing_handshakes_and_write_blocks_end(tmp_path, user):
 
 
 @pytest.mark.workload
-def test_an_old_driver_is_named(tmp_path):
-    tests = (
-        "import pymongo; vars(pymongo).pop('AsyncMongoClient', None)\n"
-        "def test_it(async_mongo_db): pass"
-    )
-    assert "needs PyMongo 4.9" in run(tmp_path, "--psdb-deployment=standalone", tests=tests)
-
-
-@pytest.mark.workload
 def test_another_server_keeps_what_is_not_the_tests(tmp_path):
     tests = untidy_tests(1) + "def test_own(psdb_replica_set): pass"
     with ReplicaSet(1, users=["shop/app:secret:root@admin"]) as server:
@@ -163,7 +153,6 @@ def test_a_wider_fixture_keeps_its_fail_point(mongo_db, failing_counts, attempt)
 
 
 @pytest.mark.workload
-@needs_async_client
 def test_other_loops_processes_and_scopes(tmp_path):
     assert "6 passed in" in run(tmp_path, "-Werror::ResourceWarning", tests=PRELUDE + OTHER_OWNERS)
 

@@ -26,7 +26,6 @@ import psdb
 from psdb import mock as mongomock
 from psdb.testing import Standalone, control
 from support.processes import runs
-from support.pymongo_versions import needs_async_client
 from support.waiting import wait_until
 
 HOST = "psdb.testserver.mock_host"
@@ -155,7 +154,6 @@ def test_threads_create_and_share_clients() -> None:
     assert ids(shared) == list(range(16))
 
 
-@needs_async_client
 def test_an_async_client_works_in_successive_loops() -> None:
     client = mongomock.AsyncMongoClient()
 
@@ -168,7 +166,6 @@ def test_an_async_client_works_in_successive_loops() -> None:
     assert [asyncio.run(insert(number)) for number in (1, 2)] == [[1], [1, 2]]
 
 
-@needs_async_client
 def test_an_async_client_leaves_no_task() -> None:
     async def work() -> None:
         client = mongomock.AsyncMongoClient()
@@ -181,7 +178,6 @@ def test_an_async_client_leaves_no_task() -> None:
     asyncio.run(work())
 
 
-@needs_async_client
 @pytest.mark.parametrize("end", ["shutdown", "close", "collection"])
 def test_the_connections_of_an_async_client_close(end: str) -> None:
     listener = mock.Mock(spec=pymongo.monitoring.ConnectionPoolListener)
@@ -401,7 +397,6 @@ def test_a_subclass_keeps_its_methods() -> None:
     assert (isinstance(client, Shop), client.closed, ids(client)) == (True, 1, [1])
 
 
-@needs_async_client
 def test_a_patch_covers_motor_and_the_async_client(only_loopback: None) -> None:
     from motor.motor_asyncio import AsyncIOMotorClient
 

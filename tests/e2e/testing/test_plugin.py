@@ -9,7 +9,6 @@ import pytest
 from psdb.testing import Standalone
 from support.downloads import python_packages
 from support.plugin_kit import run
-from support.pymongo_versions import needs_async_client
 from support.slices import long
 
 pytestmark = pytest.mark.workload
@@ -27,7 +26,6 @@ def test_invalid_settings_end_the_run(tmp_path: Path, setting: str, message: str
     assert f"ERROR: {message}" in run(tmp_path, "-o", setting)
 
 
-@needs_async_client
 def test_the_same_tests_run_against_another_server(tmp_path: Path, standalone: Standalone) -> None:
     assert "3 passed, 1 skipped" in run(tmp_path, "--psdb-uri", standalone.uri)
     with standalone.client() as client:

@@ -14,7 +14,6 @@ from pymongo.errors import DuplicateKeyError, OperationFailure, PyMongoError
 
 from psdb.testing import Fault, ReplicaSet
 from support import search_kit
-from support.pymongo_versions import needs_async_client
 from support.waiting import wait_until
 
 Client = MongoClient[dict[str, Any]]
@@ -170,7 +169,6 @@ def test_reset_ends_faults_and_drops_databases(replica_set: ReplicaSet, client: 
 
 
 @pytest.mark.workload
-@needs_async_client
 def test_faults_work_from_async_code() -> None:
     async def run() -> None:
         async with ReplicaSet(1, durability="none", parameters={"ttlMonitorEnabled": False}) as one:

@@ -50,7 +50,7 @@ def seed(client: Client) -> None:
     shop.create_collection("mails", viewOn="users", pipeline=[{"$project": {"mail": 1}}])
     shop.vectors.insert_one({"v": [1.0, 0.0]})
     index = {"name": "v", "type": "vectorSearch", "definition": VECTOR}
-    shop.command("createSearchIndexes", "vectors", indexes=[index])  # PyMongo 4.6 drops `type`
+    shop.command("createSearchIndexes", "vectors", indexes=[index])
 
 
 def contents(client: Client) -> dict[str, Any]:

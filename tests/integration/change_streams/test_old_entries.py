@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import tarfile
+
 from bson import Timestamp
 from pymongo import MongoClient
 
-from support.archives import open_archive
 from support.errors import code_of
 from support.servers import ROOT, Server
 
 
 def test_a_stream_from_before_the_upgrade(tmp_path):
-    with open_archive(ROOT / "tests/e2e/formats/c3f0074/killed.tar.xz") as archive:
+    with tarfile.open(ROOT / "tests/e2e/formats/c3f0074/killed.tar.xz") as archive:
         archive.extractall(tmp_path)
     (journal,) = tmp_path.glob("**/shard0/journal")
     with Server.up(journal.parents[1]) as server, MongoClient(server.uri) as client:

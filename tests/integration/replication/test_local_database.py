@@ -6,13 +6,13 @@ documents and a unique index on `u`.
 
 from __future__ import annotations
 
+import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from bson.int64 import Int64
 
-from support.archives import open_archive
 from support.errors import code_of
 from support.replication_kit import Replicas
 from support.waiting import wait_until
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture(scope="module")
 def replicas(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Replicas]:
     directory = tmp_path_factory.mktemp("local")
-    with open_archive(Path(__file__).with_name("local-24810ff.tar.xz")) as archive:
+    with tarfile.open(Path(__file__).with_name("local-24810ff.tar.xz")) as archive:
         archive.extractall(directory / "m0")
     with Replicas(directory, 2) as started:
         for number in range(2):

@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -15,7 +16,6 @@ from bson.decimal128 import Decimal128
 from pymongo.errors import DuplicateKeyError, WriteError
 
 from integration.sharding.conftest import Sharded
-from support.archives import open_archive
 
 FOLDED = {"locale": "en", "strength": 2}
 
@@ -23,7 +23,7 @@ FOLDED = {"locale": "en", "strength": 2}
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     dbpath = tmp_path_factory.mktemp("corrected") / "data"
-    with open_archive(Path(__file__).with_name("data_24810ff.tar.xz")) as archive:
+    with tarfile.open(Path(__file__).with_name("data_24810ff.tar.xz")) as archive:
         archive.extractall(dbpath)
     cluster = Sharded(dbpath, 2, 1)
     yield cluster.client.old

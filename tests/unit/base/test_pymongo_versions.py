@@ -14,7 +14,7 @@ FOLDER = Path(__file__).parent
 TESTS = ("test_bson_codec.py", "test_bson_corpus.py")
 SLOWER = "plain_documents_are_plain"
 """Older versions cannot decode binary subtype 255, which then takes the slow path."""
-LOWEST, NEWEST = 6, int(version("pymongo").split(".")[1])
+LOWEST, NEWEST = 15, int(version("pymongo").split(".")[1])
 
 
 @pytest.mark.soak

@@ -78,24 +78,6 @@ for after_turn in (collector.after_turn, int):
 """
 
 
-CROWDED_DOCUMENT = """
-import gc
-from psdb_base.encoding import bson_codec
-from psdb_base.scheduling.pausing import LargeDocuments
-from psdb_world import collector
-
-raw = bson_codec.encode({"a": [{"n": n} for n in range(150_000)]})
-collector.keep_pauses_short()
-collections = []
-gc.callbacks.append(lambda phase, _: phase == "start" and collections.append(1))
-for _ in range(2):
-    collections.clear()
-    assert len(bson_codec.decode(raw)["a"]) == 150_000
-    print(len(collections))
-    LargeDocuments.building = collector.freezing
-"""
-
-
 def numbers_printed_by(program: str) -> list[int]:
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, cwd=ROOT, check=True
@@ -110,13 +92,6 @@ def test_a_cache_that_replaces_its_content_leaves_little_to_each_collection() ->
 
 def test_a_long_request_leaves_no_huge_containers_to_the_next_collection() -> None:
     assert numbers_printed_by(LONG_REQUEST) == [5, 0]
-
-
-@pytest.mark.skipif(sys.version_info >= (3, 12), reason="no collection interrupts a call into C")
-def test_no_collection_interrupts_the_decoding_of_many_containers() -> None:
-    by_default, when_freezing = numbers_printed_by(CROWDED_DOCUMENT)
-    assert by_default > 20
-    assert when_freezing == 1  # before the decoding
 
 
 def test_growing_data_is_frozen_and_garbage_is_not() -> None:

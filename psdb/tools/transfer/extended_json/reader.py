@@ -9,13 +9,12 @@ from typing import Any, Final, TextIO
 from psdb.tools.notation import OldForms
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.extended_json.values import JsonSyntaxError, Losses, parse_document
-from psdb_base.possessive import any_number_of
 
 _CHUNK_CHARACTERS: Final = 256 * 1024
 _DOCUMENT_CHARACTERS_MAX: Final = 256 * 1024 * 1024
 """Bounds the buffer. Indented, canonical JSON can be many times larger than its 16 MB of BSON."""
 _SPACE: Final = r"[ \t\r\n\ufeff]*+"
-_SPACE_AND_COMMENTS: Final = _SPACE + any_number_of(rf"(?://.*\n|/\*(?s:.*?)\*/){_SPACE}")
+_SPACE_AND_COMMENTS: Final = rf"{_SPACE}(?:(?://.*\n|/\*(?s:.*?)\*/){_SPACE})*+"
 _LEGACY_SYNTAX: Final = re.compile(r"[\w$]+\s*[:(]|new |['/}\]]")
 
 

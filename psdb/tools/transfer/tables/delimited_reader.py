@@ -18,12 +18,11 @@ from psdb.tools.transfer.tables.delimiters import detect_delimiter
 from psdb.tools.transfer.tables.header import SAMPLE_ROWS
 from psdb.tools.transfer.tables.table import Row, Table
 from psdb_base.limits import DOCUMENT_BYTES_MAX
-from psdb_base.possessive import any_number_of
 from psdb_base.text_files import encoding_label
 
 _LINE_CHARACTERS_MAX: Final = 4 * DOCUMENT_BYTES_MAX
 _EXCEL_DIRECTIVE: Final = re.compile(r'"?sep=([^"\r\n])"?\s*', re.IGNORECASE)
-_SPACE_AFTER_QUOTE: Final = re.compile('("' + any_number_of('[^"]++|""') + '") *')
+_SPACE_AFTER_QUOTE: Final = re.compile('("(?:[^"]++|"")*+") *')
 _OPEN_QUOTE: Final = "a quote that opens here never closes; close or remove it"
 _TEXT_AFTER_QUOTE: Final = (
     "text follows a closing quote; enclose the whole cell in quotes and double the quotes inside "

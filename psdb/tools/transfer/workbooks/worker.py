@@ -93,7 +93,9 @@ def _format_of(archive: zipfile.ZipFile) -> str:
 def _export_record(workbook: CalamineWorkbook) -> tuple[str, list[str]] | None:
     if inspection.RECORD_SHEET not in workbook.sheet_names:
         return None
-    (uuid, *header), *rows = workbook.get_sheet_by_name(inspection.RECORD_SHEET).to_python()
+    (uuid, *header), *rows = workbook.get_sheet_by_name(
+        inspection.RECORD_SHEET, load_merged_cells=False
+    ).to_python()
     return str(uuid), ["".join(map(str, cells)) for cells in (header, *rows)]
 
 
@@ -102,12 +104,12 @@ def _choose_sheet(workbook: CalamineWorkbook, name: str | None) -> CalamineSheet
         if name not in workbook.sheet_names:
             names = ", ".join(map(repr, workbook.sheet_names))
             raise TransferError(f"the workbook has no sheet {name!r}; its sheets are {names}")
-        return workbook.get_sheet_by_name(name)
+        return workbook.get_sheet_by_name(name, load_merged_cells=False)
     calamine, sizes = libraries.python_calamine, {}
     shown = (calamine.SheetVisibleEnum.Visible, calamine.SheetTypeEnum.WorkSheet)
     for entry in workbook.sheets_metadata:
         if entry.name != inspection.RECORD_SHEET and (entry.visible, entry.typ) == shown:
-            sheet = workbook.get_sheet_by_name(entry.name)
+            sheet = workbook.get_sheet_by_name(entry.name, load_merged_cells=False)
             sizes[entry.name] = min(sheet.height, sheet.width)
     # A single row or column is notes, unless there is nothing else.
     candidates = [one for one in sizes if sizes[one] > 1] or [one for one in sizes if sizes[one]]
@@ -116,7 +118,11 @@ def _choose_sheet(workbook: CalamineWorkbook, name: str | None) -> CalamineSheet
     if len(candidates) > 1:
         names = ", ".join(map(repr, candidates))
         raise TransferError(f"several sheets hold data ({names}); choose one with --sheet")
-    return sheet if sheet.name == candidates[0] else workbook.get_sheet_by_name(candidates[0])
+    return (
+        sheet
+        if sheet.name == candidates[0]
+        else workbook.get_sheet_by_name(candidates[0], load_merged_cells=False)
+    )
 
 
 def _rows(sheet: CalamineSheet, notes: list[tuple[int, int, Any]]) -> Iterator[Row]:

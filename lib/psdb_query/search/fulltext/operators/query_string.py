@@ -11,7 +11,6 @@ from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from psdb_base.errors import MongoError
-from psdb_base.possessive import any_number_of
 from psdb_base.scheduling.pausing import pace
 from psdb_query.search.fulltext.matching.fuzzy import Fuzzy
 from psdb_query.search.fulltext.matching.matches import NO_MATCHES, Matches
@@ -29,8 +28,8 @@ _Node: TypeAlias = Callable[[Searcher], _Clause | None]
 
 _DEPTH_MAX: Final = 50
 _LENGTH_MAX: Final = 100_000
-_WORD: Final = r'(?:[^\s+\-!():^\[\]"{}~\\/]|\\.)' + any_number_of(r'[^\s!():^\[\]"{}~\\/]|\\.')
-_QUOTED: Final = '"' + any_number_of(r'[^"\\]|\\.') + '"'
+_WORD: Final = r'(?:[^\s+\-!():^\[\]"{}~\\/]|\\.)(?:[^\s!():^\[\]"{}~\\/]|\\.)*+'
+_QUOTED: Final = r'"(?:[^"\\]|\\.)*+"'
 _BOUND: Final = rf"{_QUOTED}|[^\s\]}}]++"
 _KEYWORD_END: Final = r'(?![^\s!():^\[\]"{}~/])'
 
@@ -46,7 +45,7 @@ _OPEN: Final = _syntax(r"\(")
 _CLOSE: Final = _syntax(r"\)")
 _END: Final = _syntax(r"\Z|(?=\))")
 _RANGE: Final = _syntax(rf"([\[{{])\s*({_BOUND})\s+TO\s+({_BOUND})\s*([\]}}])")
-_REGEXP: Final = _syntax("/(" + any_number_of(r"[^/\\]|\\.") + ")/")
+_REGEXP: Final = _syntax(r"/((?:[^/\\]|\\.)*+)/")
 _TERM: Final = _syntax(rf"({_QUOTED}|{_WORD})(~([0-9]{{1,9}})?)?")
 _BOOST: Final = _syntax(r"\^([0-9]{1,9}(?:\.[0-9]{1,9})?)")
 _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
