@@ -24,7 +24,7 @@ def cpu_seconds(pid: int) -> float:
     """Return the CPU time of a process, or 0 if the platform does not report it."""
     try:  # Linux: the clock ID of another process, as clock_getcpuclockid computes it
         return time.clock_gettime(~pid << 3 | 2)
-    except (AttributeError, OSError, OverflowError):
+    except AttributeError, OSError, OverflowError:
         return 0.0
 
 

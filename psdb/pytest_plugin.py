@@ -192,7 +192,7 @@ def _watch_scans(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any]:
     run = _run_of(item.config)
     if run.scans is not None:
         run.scans.skip()
@@ -201,7 +201,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
 
 
 @pytest.hookimpl(tryfirst=True, hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, Any]:
     _fail_for_scans(item, call)
     report = (yield).get_result()
     if (
@@ -324,14 +324,14 @@ def _deployment(config: pytest.Config, kind: str, *, may_share: bool = True) -> 
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, Any, None]:
+def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, Any]:
     """What a fixture of a wider scope sets up is meant to outlast the test."""
     with _run_of(request.config).phase(in_test=fixturedef.scope == "function"):
         yield
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, Any]:
     """Undo a test's leftovers and reset the clocks, however the test has reached the servers."""
     yield
     run = _run_of(item.config)

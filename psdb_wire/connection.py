@@ -8,7 +8,7 @@ to replies; an unhandled exception closes the connection.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.objectid import ObjectId
 
@@ -19,15 +19,15 @@ from psdb_wire.budget import Ticket
 from psdb_wire.frames import MORE_TO_COME, Message, build_op_msg
 from psdb_wire.states import PeerKind
 
-Reply: TypeAlias = bytes | None
-Stream: TypeAlias = AsyncIterator[bytes]
+type Reply = bytes | None
+type Stream = AsyncIterator[bytes]
 """The replies to one exhaust request. All but the last have the MORE_TO_COME flag.
 
 The connection sets the ids so that each reply responds to the previous one.
 """
-Result: TypeAlias = Reply | Stream
-Handler: TypeAlias = Callable[["Connection", Message], Result | Awaitable[Result]]
-Send: TypeAlias = Callable[[bytes], None]
+type Result = Reply | Stream
+type Handler = Callable[["Connection", Message], Result | Awaitable[Result]]
+type Send = Callable[[bytes], None]
 SENT: Final = b""
 """Returned in place of a reply that has already been sent."""
 CANCELLATION: Final = build_op_msg(

@@ -8,7 +8,7 @@ common with a known one gets a separate client.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from bson.objectid import ObjectId
 
@@ -51,9 +51,6 @@ class Peer(Protocol):
         ...
 
 
-PeerT = TypeVar("PeerT", bound=Peer)
-
-
 def set_name(host: str) -> str:
     """Return the replica set name in a host string; "" for a single server."""
     return host.rpartition("/")[0]
@@ -74,7 +71,7 @@ def statistics_of(peers: Iterable[Peer]) -> Document:
     return {name: row for peer in peers for name, row in peer.statistics().items()}
 
 
-class Connectors(Generic[PeerT]):
+class Connectors[PeerT: Peer]:
     """Holds one client for each replica set or server that this server contacts.
 
     Args:

@@ -13,12 +13,10 @@ import asyncio
 import contextvars
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator
-from typing import Any, TypeVar
+from typing import Any
 
 from psdb_base.scheduling.pausing import hosted
 from psdb_base.scheduling.scheduler import Turn
-
-T = TypeVar("T")
 
 _enter_task = asyncio._enter_task  # noqa: SLF001 -- documented
 _leave_task = asyncio._leave_task  # noqa: SLF001 -- documented
@@ -48,7 +46,7 @@ class Parker:
             self.wakeup = None
             wakeup(self)
 
-    def __await__(self) -> Generator[Parker, None, None]:
+    def __await__(self) -> Generator[Parker]:
         self._asyncio_future_blocking = True
         yield self
         self.result()
@@ -194,7 +192,7 @@ def _noop(_result: Any, _error: BaseException | None) -> None:
 
 
 @types.coroutine
-def _resume(coroutine: Coroutine[Any, Any, T], yielded: Any) -> Generator[Any, Any, T]:
+def _resume[T](coroutine: Coroutine[Any, Any, T], yielded: Any) -> Generator[Any, Any, T]:
     """Resume a coroutine whose previous step ran outside the task and yielded `yielded`."""
     while True:
         try:

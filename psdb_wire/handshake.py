@@ -44,7 +44,7 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Callable, Generator, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from bson.binary import Binary
 
@@ -57,9 +57,9 @@ from psdb_wire.channel import check_reply
 from psdb_wire.frames import build_op_msg, parse
 from psdb_world.ports import World
 
-Exchange: TypeAlias = Generator[bytes, bytes, Document]
+type Exchange = Generator[bytes, bytes, Document]
 """A sans-I/O handshake: yields messages, receives replies, and returns the `hello` response."""
-Handshake: TypeAlias = Callable[[], Exchange]
+type Handshake = Callable[[], Exchange]
 
 INTERNAL_CLIENT: Final[Document] = {"minWireVersion": 0, "maxWireVersion": 25}
 NONCE_BYTES: Final = 32
@@ -106,7 +106,7 @@ def member_handshake(world: World, expected: identity.Expected | None = None) ->
     return greet
 
 
-def _check_release() -> Generator[bytes, bytes, None]:
+def _check_release() -> Generator[bytes, bytes]:
     """Refuse a server that states no protocol, if its version is too old.
 
     A shard of another cluster refuses this request, and every other command, until `addShard`
@@ -119,7 +119,7 @@ def _check_release() -> Generator[bytes, bytes, None]:
             raise
 
 
-def _log_in(world: World, nonce: bytes, challenge: bytes | None) -> Generator[bytes, bytes, None]:
+def _log_in(world: World, nonce: bytes, challenge: bytes | None) -> Generator[bytes, bytes]:
     """Prove membership by certificate or by key, if either side requires that."""
     if world.tls is not None and world.tls.sends_x509:
         login = {"authenticate": 1, "mechanism": "MONGODB-X509"}

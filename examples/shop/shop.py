@@ -48,7 +48,7 @@ async def place_order_async(client: AsyncMongoClient[Any], item: str, count: int
         return await session.with_transaction(work)
 
 
-def placed_orders(shop: Database[Any]) -> Generator[dict[str, Any], None, None]:
+def placed_orders(shop: Database[Any]) -> Generator[dict[str, Any]]:
     """Yield an empty dict once the stream is open, then every new order, across failovers."""
     with shop.orders.watch([{"$match": {"operationType": "insert"}}]) as stream:
         yield {}

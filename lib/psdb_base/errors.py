@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterator
 from contextlib import contextmanager
 from copy import copy
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from psdb_base.codes import CODE_NAMES, Code
 
@@ -23,8 +23,6 @@ __all__ = [
     "is_interruption",
     "without_traceback",
 ]
-
-E = TypeVar("E", bound=BaseException)
 
 
 def code_name(code: int) -> str:
@@ -118,7 +116,7 @@ def error_context(context: str, *, but: Container[int] = ()) -> Iterator[None]:
         raise error.with_context(context) from error
 
 
-def without_traceback(error: E) -> E:
+def without_traceback[E: BaseException](error: E) -> E:
     """Clear the tracebacks of a stored or handled error and of its causes, and return it.
 
     A frame that holds the error in a variable forms a reference cycle with the error's traceback.

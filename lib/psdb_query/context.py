@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from bson.datetime_ms import DatetimeMS
 from bson.objectid import ObjectId
@@ -23,7 +23,7 @@ from psdb_base.mongodb_versions import LATEST, Version
 from psdb_base.scheduling.pausing import paced
 from psdb_base.version_errors import unavailable
 
-Env: TypeAlias = dict[str, Any]
+type Env = dict[str, Any]
 """Runtime variables by name, without `$$`.
 
 System variables are uppercase: `NOW`, `CLUSTER_TIME` (absent on a standalone), `USER_ROLES`, and
@@ -32,10 +32,10 @@ System variables are uppercase: `NOW`, `CLUSTER_TIME` (absent on a standalone), 
 exception is `IDX`, the default name of the index variable of a loop.
 """
 
-Evaluate: TypeAlias = Callable[[Any, Env], Any]
+type Evaluate = Callable[[Any, Env], Any]
 """A compiled expression's code: `(current document, environment) -> value or MISSING`."""
 
-Moment: TypeAlias = tuple[DatetimeMS, Timestamp]
+type Moment = tuple[DatetimeMS, Timestamp]
 """A wall-clock time and a cluster time."""
 
 LOCAL_TIME: Final = "$localTime"

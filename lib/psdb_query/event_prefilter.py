@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError, is_interruption
@@ -24,7 +24,7 @@ from psdb_query.stages.model import Stage
 from psdb_query.stages.streaming.match import MatchStage
 from psdb_query.stages.streaming.projection import ProjectionStage, ReplaceRootStage
 
-_Step: TypeAlias = Callable[[Document], Document | None]
+type _Step = Callable[[Document], Document | None]
 """Maps the known fields before a stage to those after it, or to None if the event is rejected."""
 
 _STAGES_MAX: Final = 16

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
@@ -70,7 +70,7 @@ from psdb_query.stages.streaming.slicing import LimitStage, SkipStage
 from psdb_query.stages.streaming.unwind import UnwindStage
 from psdb_query.stages.table import STAGES
 
-Rule: TypeAlias = Callable[[Any, Any, StageContext], "list[Stage] | None"]
+type Rule = Callable[[Any, Any, StageContext], "list[Stage] | None"]
 
 _ROUNDS_PER_STAGE: Final = 64
 

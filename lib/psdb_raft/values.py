@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Sequence
 from functools import cached_property
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct, field
 from msgspec.structs import astuple, replace
@@ -156,7 +156,7 @@ class Install(Struct, frozen=True):
     generation: int
 
 
-StorageOperation: TypeAlias = Truncate | Store | Install
+type StorageOperation = Truncate | Store | Install
 
 
 class Cause:

@@ -7,7 +7,7 @@ parameter `disabledOptimizations` turns them off, so that tests can compare the 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from bson.int64 import Int64
 
@@ -17,7 +17,7 @@ from psdb_query.switches import QUERY_OPTIMIZATIONS
 
 DISABLED: Final = "disabledOptimizations"
 
-Name: TypeAlias = Literal[
+type Name = Literal[
     "bsonBlocks",
     "bulkInsert",
     "fastPath",

@@ -323,7 +323,7 @@ def _from_text(name: str, value: Any) -> Any:
         return value
     try:
         return _TEXTS[row.kind](value)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise MongoError(Code.BAD_VALUE, f"Bad value for parameter {name}: {value}") from None
 
 

@@ -26,7 +26,7 @@ from contextlib import (
     contextmanager,
     nullcontext,
 )
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.binary import UUID_SUBTYPE, Binary
 
@@ -52,15 +52,15 @@ from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 _NO_UUID: Final = bytes(16)
-Change: TypeAlias = Coroutine[Any, Any, None]
+type Change = Coroutine[Any, Any, None]
 """A catalog change that starts when it is awaited."""
-TargetCheck: TypeAlias = Callable[[Collection | None], None]
+type TargetCheck = Callable[[Collection | None], None]
 """Raises unless a rename may replace this target. Nothing can change it between the two."""
-Precondition: TypeAlias = Callable[[], None] | None
+type Precondition = Callable[[], None] | None
 """Raises unless the rest of the catalog allows a change. It runs under the change's lock."""
-Block: TypeAlias = asyncio.Event | None
+type Block = asyncio.Event | None
 """The value of `Collection.busy` while the caller itself blocks a collection's writers."""
-WaitContext: TypeAlias = Callable[[], AbstractContextManager[None]]
+type WaitContext = Callable[[], AbstractContextManager[None]]
 """Creates a context manager that is entered while an operation is blocked."""
 
 

@@ -17,7 +17,7 @@ import asyncio
 import traceback
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from bson.int64 import Int64
 from msgspec import Struct
@@ -28,8 +28,7 @@ from psdb_base.errors import MongoError
 if TYPE_CHECKING:
     from psdb_world.ports import World
 
-T = TypeVar("T")
-Service: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
+type Service = Callable[[], Coroutine[Any, Any, None]]
 
 RESTART_SECONDS_MIN: Final = 1.0
 RESTART_SECONDS_MAX: Final = 60.0
@@ -77,11 +76,11 @@ class BackgroundTasks:
         """Run a service until it returns or is canceled, restarting it after each failure."""
         return self._start(self._serve(name, service), self._kept)
 
-    def keep(self, job: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def keep[T](self, job: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run a job until it finishes or is canceled."""
         return self._start(job, self._kept)
 
-    def detach(self, job: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def detach[T](self, job: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run a job that `cancel` and `stop` leave alone."""
         return self._start(job, self._detached)
 
@@ -136,7 +135,7 @@ class BackgroundTasks:
                 self.report(name, error)
             await self.before_restart(name)
 
-    def _start(
+    def _start[T](
         self, work: Coroutine[Any, Any, T], tasks: list[asyncio.Task[Any]]
     ) -> asyncio.Task[T]:
         name = getattr(work, "__qualname__", "")

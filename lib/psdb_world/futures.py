@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Sequence
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 def retrieve_error(done: asyncio.Future[Any]) -> None:
@@ -15,7 +13,7 @@ def retrieve_error(done: asyncio.Future[Any]) -> None:
         done.exception()
 
 
-def shield(work: Awaitable[T]) -> asyncio.Future[T]:
+def shield[T](work: Awaitable[T]) -> asyncio.Future[T]:
     """Like `asyncio.shield`, but never log the exception of `work`.
 
     `asyncio.shield` logs a traceback if the work fails after one waiter has been cancelled.
@@ -60,6 +58,6 @@ async def first_done(*futures: asyncio.Future[Any]) -> None:
     await done
 
 
-async def gather(works: Sequence[Awaitable[T]]) -> list[T]:
+async def gather[T](works: Sequence[Awaitable[T]]) -> list[T]:
     """Like `asyncio.gather`, but a single awaitable runs in the caller's task."""
     return [await works[0]] if len(works) == 1 else await asyncio.gather(*works)

@@ -28,7 +28,7 @@ from importlib.machinery import BuiltinImporter, ModuleSpec, SourceFileLoader
 from importlib.util import find_spec, spec_from_file_location
 from pathlib import Path
 from types import CodeType
-from typing import IO, Final, TypeAlias, cast
+from typing import IO, Final, cast
 
 PACKAGES: Final = (
     "psdb", "psdb_base", "psdb_configsvr", "psdb_query", "psdb_raft", "psdb_router", "psdb_server",
@@ -38,7 +38,7 @@ _COPIED: Final = (".py", "backzone.zip", "prelude.js")
 _METADATA: Final = ".dist-info"
 _OFFSET_BYTES: Final = 8
 
-_Files: TypeAlias = dict[str, tuple[int, int, int]]
+type _Files = dict[str, tuple[int, int, int]]
 """The size, the modification time, and the offset in the copy of each file, by its path."""
 
 

@@ -13,15 +13,13 @@ import sys
 from collections.abc import Awaitable, Callable
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from psdb_base import optional
 from psdb_world.installation import worker_program
 from psdb_world.platforms import system
 from psdb_world.ports import ScriptSlot
 from psdb_world.worker import Worker
-
-T = TypeVar("T")
 
 SLOTS_MAX: Final = 8
 """The number of operations that can run scripts concurrently. Others wait."""
@@ -42,7 +40,7 @@ class Slot:
         self._process: subprocess.Popen[bytes] | None = None
         self._heap_bytes = 0
 
-    def submit(self, work: Callable[[], T]) -> Awaitable[T]:
+    def submit[T](self, work: Callable[[], T]) -> Awaitable[T]:
         return self._worker.submit(work)
 
     def call(self, session: int, text: str, timeout_seconds: float, heap_bytes: int) -> str:
@@ -67,7 +65,7 @@ class Slot:
                 self.kill()
                 raise ScriptError("the script's result is too large")
             return self._read(process, size).decode("utf-8", "surrogatepass")
-        except (BrokenPipeError, ValueError):
+        except BrokenPipeError, ValueError:
             raise ScriptError("the script's process has ended") from None
 
     def kill(self) -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import random
 import uuid
 from collections.abc import Awaitable, Callable, Generator
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from bson.objectid import ObjectId
 from msgspec import Struct, field
@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from psdb_world.network.tls import Tls
     from psdb_world.testing.application_clock import ApplicationClock
     from psdb_world.testing.faults import Faults
-
-T = TypeVar("T")
 
 
 class Clock(Protocol):
@@ -215,7 +213,7 @@ class Disk(Protocol):
         """Lock a file and return the function that unlocks it. Raises BlockingIOError if held."""
         ...
 
-    def submit(self, thread: str, work: Callable[[], T]) -> Awaitable[T]:
+    def submit[T](self, thread: str, work: Callable[[], T]) -> Awaitable[T]:
         """Run `work` on the named thread. Each thread runs its work in submission order."""
         ...
 
@@ -240,7 +238,7 @@ class Disk(Protocol):
         """
         ...
 
-    def run_inline(self, thread: str, work: Callable[[], T]) -> T | asyncio.Future[T]:
+    def run_inline[T](self, thread: str, work: Callable[[], T]) -> T | asyncio.Future[T]:
         """Run the named thread's `work` without yielding. Allowed only while `is_fast` is true.
 
         If the disk stalls, this returns a future, and the work continues as after `submit`.
@@ -294,7 +292,7 @@ class Network(Protocol):
 class ScriptSlot(Protocol):
     """A thread that runs user JavaScript in a worker process, which can be killed at any time."""
 
-    def submit(self, work: Callable[[], T]) -> Awaitable[T]:
+    def submit[T](self, work: Callable[[], T]) -> Awaitable[T]:
         """Run `work` on the slot's thread."""
         ...
 

@@ -21,7 +21,7 @@ import socket
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from psdb_world.files import ownership
 from psdb_world.files.descriptors import Reserve
@@ -44,7 +44,6 @@ if TYPE_CHECKING:
 
 __all__ = ["RealClock", "RealDisk", "RealLog", "RealNetwork", "real_world"]
 
-T = TypeVar("T")
 
 FILE_MODE: Final = 0o600
 DIRECTORY_MODE: Final = 0o700
@@ -232,7 +231,7 @@ class RealDisk:
     def list(self, path: str) -> list[str]:
         try:
             return sorted(FILES.list_directory(path))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return []
 
     def make_dirs(self, path: str) -> None:
@@ -311,7 +310,7 @@ class RealDisk:
 
         return release
 
-    def submit(self, thread: str, work: Callable[[], T]) -> Awaitable[T]:
+    def submit[T](self, thread: str, work: Callable[[], T]) -> Awaitable[T]:
         worker = self._workers.get(thread)
         if worker is None:
             worker = self._workers[thread] = Worker(f"disk-{thread}")
@@ -331,7 +330,7 @@ class RealDisk:
             and FILES.is_full  # otherwise the work might block waiting for a descriptor
         )
 
-    def run_inline(self, thread: str, work: Callable[[], T]) -> T | asyncio.Future[T]:
+    def run_inline[T](self, thread: str, work: Callable[[], T]) -> T | asyncio.Future[T]:
         worker, begin = self._workers[thread], time.monotonic()
         assert not worker.unfinished, "inline work would overtake queued work"
         if self.durable:  # any sync may be the first to stall
@@ -461,7 +460,7 @@ def has_glibc() -> bool:
     """Return whether `psdb_world.heaps` works on this platform."""
     try:
         return bool(os.confstr("CS_GNU_LIBC_VERSION")) and os.access("/proc/self/statm", os.R_OK)
-    except (AttributeError, ValueError, OSError):
+    except AttributeError, ValueError, OSError:
         return False
 
 

@@ -8,9 +8,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from queue import Empty, SimpleQueue
-from typing import Any, Final, TypeAlias, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Final
 
 FAST_SECONDS: Final = 0.001
 """Work that takes longer than this is too slow for the event loop to wait for."""
@@ -19,7 +17,7 @@ FAST_STREAK_MIN: Final = 8
 WAIT_SECONDS_MAX: Final = 0.008
 """How long it waits at most."""
 
-_Job: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[Any] | None]"
+type _Job = tuple[Callable[[], Any], asyncio.Future[Any] | None]
 _current = threading.local()
 
 
@@ -46,14 +44,14 @@ class Worker:
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
-    def submit(self, work: Callable[[], T]) -> asyncio.Future[T]:
+    def submit[T](self, work: Callable[[], T]) -> asyncio.Future[T]:
         """Queue work; return a future on the running loop for its result."""
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self.unfinished += 1
         self._queue.put((work, future))
         return future
 
-    def submit_and_wait(self, work: Callable[[], T]) -> T | asyncio.Future[T]:
+    def submit_and_wait[T](self, work: Callable[[], T]) -> T | asyncio.Future[T]:
         """Block a moment for the result of an idle worker. Return a future if the work is late."""
         self._queue.put((work, None))
         try:
@@ -117,7 +115,9 @@ class Worker:
         while done:
             self._finish(*done.popleft())
 
-    def _finish(self, future: asyncio.Future[T], result: T, failure: BaseException | None) -> None:
+    def _finish[T](
+        self, future: asyncio.Future[T], result: T, failure: BaseException | None
+    ) -> None:
         self.unfinished -= 1
         if future.done():
             return  # canceled meanwhile; the work still ran

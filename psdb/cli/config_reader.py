@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base import libraries
 from psdb_base.text_files import TextError, read_text_file
 
-Setting: TypeAlias = tuple[str, Any]
+type Setting = tuple[str, Any]
 """An option's dotted name with its text, a list of texts, or None; or a flag with its text."""
 
 _OLD_FORMAT: Final = re.compile(r"(?:\s|#.*\n)*[\w.]+[ \t]*=")

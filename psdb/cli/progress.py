@@ -5,11 +5,9 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterable, Iterator
-from typing import Final, Self, TextIO, TypeVar
+from typing import Final, Self, TextIO
 
 from psdb_base import libraries
-
-T = TypeVar("T")
 
 REDRAW_SECONDS: Final = 0.2
 _LOG_SECONDS: Final = 10.0
@@ -67,7 +65,7 @@ class Progress:
         else:
             self._clear()
 
-    def over(self, rows: Iterable[T]) -> Iterator[T]:
+    def over[T](self, rows: Iterable[T]) -> Iterator[T]:
         """Yield the rows, counting each."""
         for row in rows:
             yield row

@@ -67,7 +67,7 @@ def _recorded() -> list[str]:
             os.setuid(status.st_uid)
         with open(os.environ[VARIABLE], encoding="utf-8") as file:  # noqa: PTH123
             return file.read().split("\0")
-    except (KeyError, FileNotFoundError):  # the entry point was bypassed
+    except KeyError, FileNotFoundError:  # the entry point was bypassed
         return ["127.0.0.1:27017"]
 
 

@@ -63,7 +63,7 @@ def _run(command: list[str], environment: dict[str, str]) -> int:
     with subprocess.Popen(command, env=environment, start_new_session=True) as shell:  # noqa: S603
         try:
             return shell.wait()
-        except (KeyboardInterrupt, SystemExit):  # the container is being stopped
+        except KeyboardInterrupt, SystemExit:  # the container is being stopped
             with suppress(ProcessLookupError):
                 os.killpg(shell.pid, signal.SIGKILL)
             raise

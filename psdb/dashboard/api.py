@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import BinaryIO, Final, TypeAlias
+from typing import BinaryIO, Final
 
 from psdb.dashboard.admin import (
     accounts,
@@ -31,7 +31,7 @@ from psdb_base.documents.values import Document
 
 LONG_POLL_SECONDS: Final = 10.0
 
-Call: TypeAlias = Callable[[Session, Document], Document]
+type Call = Callable[[Session, Document], Document]
 
 
 def poll_state(session: Session, request: Document) -> Document:

@@ -130,7 +130,7 @@ class _Handler(BaseHTTPRequestHandler):
     def _body(self, limit: int) -> Iterator[bytes]:
         try:
             yield from read_blocks(self.rfile, self.headers, limit)
-        except (BadRequestError, TooLargeError):
+        except BadRequestError, TooLargeError:
             self.close_connection = True  # the rest of the body would be read as a request
             raise
 
@@ -288,7 +288,7 @@ class _Handler(BaseHTTPRequestHandler):
 def _parse_body(body: bytes) -> Document:
     try:
         request = json.loads(body or b"{}")
-    except (RecursionError, ValueError):
+    except RecursionError, ValueError:
         request = None
     if not isinstance(request, dict):
         raise BadRequestError("the request body must be a JSON object")

@@ -47,7 +47,7 @@ def _lock(runtime: Path) -> FileLock | None:
     runtime.mkdir(0o700, exist_ok=True)
     try:
         held = lock_file(str(runtime / LOCK))
-    except (BlockingIOError, FileNotFoundError):
+    except BlockingIOError, FileNotFoundError:
         return None
     return held if held.is_current else None
 

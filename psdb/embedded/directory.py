@@ -90,5 +90,5 @@ class Endpoint(NamedTuple):
         try:
             fields = cls._field_defaults | json.loads((directory / ENDPOINT).read_bytes())
             return cls(*(fields[name] for name in cls._fields))
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             return None

@@ -53,7 +53,7 @@ def is_unfinished(dbpath: Path) -> bool:
     """Return whether a directory is between the commit point and the end of its growth."""
     try:
         return _read(dbpath)[1]
-    except (StorageDamagedError, ValueError, OSError):  # reported when the directory is verified
+    except StorageDamagedError, ValueError, OSError:  # reported when the directory is verified
         return False
 
 
@@ -66,7 +66,7 @@ def _read(dbpath: Path) -> tuple[dict[str, Process], bool]:
         rows = msgspec.convert(document["processes"], list[Process])
     except FileNotFoundError:
         return {}, False
-    except (msgspec.DecodeError, KeyError, UnicodeDecodeError):
+    except msgspec.DecodeError, KeyError, UnicodeDecodeError:
         raise StorageDamagedError(str(path), 0, "the file is damaged") from None
     return {process.name: process for process in rows}, document["format"] == _UNFINISHED
 

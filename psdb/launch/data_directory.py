@@ -15,7 +15,7 @@ import shlex
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from msgspec import Struct, field
 
@@ -30,7 +30,7 @@ from psdb_store.log import hard_state
 from psdb_world.files.file_lock import share_lock
 from psdb_world.files.read_only_disk import ReadOnlyDisk
 
-Kind: TypeAlias = Literal["server", "one process", "processes"]
+type Kind = Literal["server", "one process", "processes"]
 
 BACKUP_INDEX: Final = "backup.json"
 REPAIRING: Final = "repair.incomplete"
@@ -367,7 +367,7 @@ def lacks_users(directory: Path) -> bool:
         paths = (str(directory / name) for name in names if contains(directory / name, "server"))
         members = (asyncio.run(inventory.take_inventory(DISK, path)) for path in paths)
         return not any(_has_created(member, "admin.system.users") for member in members)
-    except (MongoError, OSError):
+    except MongoError, OSError:
         return False
 
 

@@ -11,12 +11,12 @@ import os
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from getpass import getpass
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.text_files import TextError, read_text_file
 
-AdminCommand: TypeAlias = Callable[[Document], Awaitable[Document]]
+type AdminCommand = Callable[[Document], Awaitable[Document]]
 """Runs a command on the `admin` database."""
 
 VARIABLES: Final = ("MONGO_INITDB_ROOT_USERNAME", "MONGO_INITDB_ROOT_PASSWORD")
@@ -73,7 +73,7 @@ def prompt() -> tuple[str, str] | None:
             if password and password == getpass("Enter it again: "):
                 return name, password
             sys.stdout.write("The passwords must match and must not be empty.\n")
-    except (EOFError, OSError):  # the input has ended
+    except EOFError, OSError:  # the input has ended
         pass
     except KeyboardInterrupt:
         raise SystemExit(130) from None

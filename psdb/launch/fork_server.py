@@ -31,7 +31,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Final, NoReturn, Protocol, TypeAlias
+from typing import Any, Final, NoReturn, Protocol
 
 from psdb.cli.options import build_parser
 from psdb.cli.passwords import without_passwords
@@ -39,7 +39,7 @@ from psdb.launch.imports import importing_server
 from psdb_base import libraries, optional
 from psdb_world import collector
 
-Main: TypeAlias = Callable[[list[str]], int]
+type Main = Callable[[list[str]], int]
 """An entry point that takes arguments and returns an exit code."""
 
 EXECS = sys.platform == "darwin"

@@ -53,7 +53,7 @@ def is_key(content: bytes) -> bool:
     """Return whether the content of a file is usable, whatever its permissions are."""
     try:
         _parse("", decode(content))
-    except (KeyFileError, TextError):
+    except KeyFileError, TextError:
         return False
     return True
 

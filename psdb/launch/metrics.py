@@ -25,7 +25,7 @@ async def listen(node: Node, addresses: list[str], port: int) -> asyncio.Server:
                 head = await reader.readuntil(b"\r\n\r\n")
                 writer.write(await _reply(channel, head))
                 await writer.drain()
-        except (asyncio.IncompleteReadError, asyncio.LimitOverrunError, OSError, TimeoutError):
+        except asyncio.IncompleteReadError, asyncio.LimitOverrunError, OSError, TimeoutError:
             pass  # the client disconnected or sent no complete request
         finally:
             writer.close()

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias, cast
+from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
@@ -70,7 +70,7 @@ _TRIMS_PER_COLLECTION: Final = 10
 _REMINDER_SECONDS: Final = 30.0
 _SERVICES: Final = {"router": "R", "shardsvr": "S", "configsvr": "S"}
 
-Host: TypeAlias = Callable[[Node, int, asyncio.Event], Awaitable[None]]
+type Host = Callable[[Node, int, asyncio.Event], Awaitable[None]]
 """Runs while a node listens on a port, and returns once the event that stops the server is set."""
 
 

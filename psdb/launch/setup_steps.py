@@ -20,15 +20,14 @@ from contextlib import suppress
 from functools import partial
 from itertools import zip_longest
 from operator import itemgetter
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_server.diagnostics.findings import LOST_SET_REMEDY
 from psdb_wire import identity
 
-T = TypeVar("T")
-RunCommand: TypeAlias = Callable[[str, Document, str], Awaitable[Document]]
+type RunCommand = Callable[[str, Document, str], Awaitable[Document]]
 """Runs a command, given an address and a database. Raises MongoError on any failure."""
 
 HELLO: Final[Document] = {"hello": 1}
@@ -80,7 +79,7 @@ class SetupSteps:
         self._deadline = deadline
         self._poll_seconds = poll_seconds
 
-    async def retry(self, goal: str, attempt: Callable[[], Awaitable[T | None]]) -> T:
+    async def retry[T](self, goal: str, attempt: Callable[[], Awaitable[T | None]]) -> T:
         """Repeat an attempt until it neither fails nor returns None, and return its result."""
         reason = "no response"
         while True:
@@ -157,9 +156,9 @@ class SetupSteps:
 
         tasks = [asyncio.create_task(ask(host)) for host in hosts]
         try:
-            for task in asyncio.as_completed(tasks):
+            for answer in asyncio.as_completed(tasks):
                 with suppress(MongoError):
-                    if accepts(reply := await task):
+                    if accepts(reply := await answer):
                         return reply
             await asyncio.gather(*tasks)
             return None

@@ -32,7 +32,7 @@ from pymongo.errors import (
 )
 from pymongo.write_concern import WriteConcern
 
-from psdb.mock import gridfs, store
+from psdb.mock import clients, gridfs, store
 from psdb.mock.clients import AsyncMongoClient, MongoClient
 from psdb.mock.patching import patch
 from psdb_base.limits import MONGODB_VERSION as SERVER_VERSION

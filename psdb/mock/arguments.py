@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from pymongo.uri_parser import parse_uri, split_hosts
 
 from psdb.mock import upkeep
 
-Address: TypeAlias = tuple[str, int | None]
+type Address = tuple[str, int | None]
 """A host and its port, or the path of a Unix socket and None."""
-Hosts: TypeAlias = str | Sequence[str]
+type Hosts = str | Sequence[str]
 
 DEFAULT_HOST: Final = "localhost"
 DEFAULT_PORT: Final = 27017

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partialmethod, wraps
-from typing import Any, Final, Literal, TypeAlias, TypeVar, cast, get_args
+from typing import Any, Final, Literal, cast, get_args
 from unittest import mock
 
 from pymongo.errors import ServerSelectionTimeoutError
@@ -21,9 +21,8 @@ from psdb.mock.arguments import Address, Arguments, Hosts, addresses_in
 from psdb.mock.clients import INITIALIZERS, attach
 from psdb.mock.store import ServerStore
 
-OnNew: TypeAlias = Literal["create", "error", "pymongo", "timeout"]
-Server: TypeAlias = str | tuple[str, int]
-Decorated = TypeVar("Decorated", bound=Callable[..., Any])
+type OnNew = Literal["create", "error", "pymongo", "timeout"]
+type Server = str | tuple[str, int]
 _POSITIONAL: Final = ("document_class", "tz_aware", "connect", "type_registry")
 """The parameters of PyMongo's clients after the host and the port."""
 _STARTED: Final[list[Any]] = mock._patch._active_patches  # type: ignore[attr-defined]  # noqa: SLF001
@@ -100,7 +99,7 @@ class Patch:
             _STARTED.remove(self)
             self.__exit__()
 
-    def __call__(self, decorated: Decorated) -> Decorated:
+    def __call__[Decorated: Callable[..., Any]](self, decorated: Decorated) -> Decorated:
         if not isinstance(decorated, type):
             return cast("Decorated", self._around(decorated))
         for name in dir(decorated):
@@ -130,8 +129,8 @@ def patch(servers: str | Sequence[Server] = "localhost", on_new: OnNew = "error"
         on_new: What a client of another server does. "create" gives it a deployment, "error" raises
             ValueError, "timeout" raises ServerSelectionTimeoutError, and "pymongo" really connects.
     """
-    if on_new not in get_args(OnNew):
-        raise ValueError(f"on_new must be one of {', '.join(get_args(OnNew))}, not {on_new!r}")
+    if on_new not in (choices := get_args(OnNew.__value__)):
+        raise ValueError(f"on_new must be one of {', '.join(choices)}, not {on_new!r}")
     addresses: list[Address] = []
     for server in [servers] if isinstance(servers, str) else servers:
         addresses += addresses_in(server) if isinstance(server, str) else addresses_in(*server)

@@ -12,7 +12,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from pymongo import MongoClient
 
@@ -39,7 +39,7 @@ from psdb_world.hybrid_clock import timestamp_to_int
 from psdb_world.ports import World
 from psdb_world.real import real_world
 
-RunCommand: TypeAlias = Callable[[Document], Awaitable[Document]]
+type RunCommand = Callable[[Document], Awaitable[Document]]
 """Runs a command on the database `admin` of the server or router that is backed up."""
 _RELEASE_SECONDS: Final = 5.0
 

@@ -74,7 +74,7 @@ def read_index(directory: Path | str, disk: Disk = DISK) -> Index:
     path = f"{directory}/{BACKUP_INDEX}"
     try:
         index = msgspec.json.decode(disk.read(path), type=Index)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         raise DirectoryError(
             f"{directory} is not a complete backup: it has no {BACKUP_INDEX}"
         ) from None

@@ -175,7 +175,7 @@ def _names_database(session: Session, name: str) -> bool:
     try:
         exists = name in session.client.list_database_names()
         return exists and name not in session.collection_names(session.db)
-    except (ConnectionFailure, OperationFailure):  # as before a login or `rs.initiate()`
+    except ConnectionFailure, OperationFailure:  # as before a login or `rs.initiate()`
         return True
 
 
@@ -340,7 +340,7 @@ def _by_id(session: Session, text: str) -> tuple[Any, Document]:
     for read_as in (parse, ObjectId, str):
         try:
             keys.append(read_as(text))
-        except (InvalidId, NotationError):
+        except InvalidId, NotationError:
             continue
     for key in keys:
         document = session.documents.find_one({"_id": key})

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from itertools import count
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.raw_bson import RawBSONDocument
@@ -28,8 +28,8 @@ from psdb.shell.errors import UnsupportedError
 from psdb.tools.addresses import addresses_of
 from psdb_base.documents.values import Document
 
-Fields: TypeAlias = Mapping[str, Any]
-Batch: TypeAlias = tuple[int, list[RawBSONDocument]]
+type Fields = Mapping[str, Any]
+type Batch = tuple[int, list[RawBSONDocument]]
 """The handle of a cursor, which is 0 at its end, and its next documents."""
 
 RAW: Final = CodecOptions(RawBSONDocument, datetime_conversion=DatetimeConversion.DATETIME_AUTO)

@@ -22,7 +22,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 import bson
 import quickjs
@@ -32,7 +32,7 @@ from psdb.shell.driver import RAW
 from psdb.shell.script import Program, ScriptError
 from psdb_base.documents.values import Document
 
-Display: TypeAlias = Literal["none", "mongosh", "lines", "relaxed", "canonical"]
+type Display = Literal["none", "mongosh", "lines", "relaxed", "canonical"]
 """How values are shown: not at all, as in mongosh, as JSON lines, or as indented Extended JSON."""
 
 _GRACE_SECONDS: Final = 1.0

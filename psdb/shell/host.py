@@ -126,7 +126,7 @@ class Host:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._has_database = True
-        self._functions = _FUNCTIONS | {
+        self._functions: dict[str, Callable[..., Any]] = _FUNCTIONS | {
             **Driver(session.connections).calls(),
             "current_database": self._current_database,
             "is_interactive": lambda: session.is_interactive,

@@ -60,7 +60,7 @@ def compile_filter(text: str) -> Document:
         return _Compiler(result.args.args[0].arg).condition(result.body)
     except SyntaxError as error:
         raise LambdaError(f"{error.msg} (column {error.offset})") from None
-    except (MemoryError, RecursionError):
+    except MemoryError, RecursionError:
         raise LambdaError("the lambda is nested too deeply") from None
 
 
@@ -207,7 +207,7 @@ class _Compiler:
                     raise LambdaError(f"{ast.unparse(node)}: {error}") from None
         try:
             return ast.literal_eval(node)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise self._unsupported(node) from None
 
     def _unsupported(self, node: ast.expr) -> LambdaError:

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pymongo.errors import PyMongoError
 
@@ -28,14 +28,12 @@ from psdb.sync.job import BLOCKING_COMMITS, COMMIT, COMMIT_OPEN, CollectionProgr
 from psdb.sync.transfer import Transfer
 from psdb.sync.verification import Verifier
 
-T = TypeVar("T")
-
 _COUNT_ATTEMPTS: Final = 3
 """The source can still expire documents, so a difference in counts may be temporary."""
 
 
 class Retry(Protocol):
-    def __call__(self, operation: Callable[[], T]) -> T: ...
+    def __call__[T](self, operation: Callable[[], T]) -> T: ...
 
 
 class Cutover:
@@ -70,7 +68,7 @@ class Cutover:
             self._retry(partial(write_block.set_write_block, source, blocked=True))
         try:
             report = self._finish()
-        except (PyMongoError, SyncError):
+        except PyMongoError, SyncError:
             if self._block_writes:
                 self._retry(partial(write_block.set_write_block, source, blocked=False))
             with suppress(PyMongoError, SyncError):  # `resume` does this again

@@ -86,7 +86,7 @@ class Deployment:
             )
 
     def admin(self, command: str | Document, **fields: Any) -> Document:
-        return self.client.admin.command(command, **fields)
+        return self.client.admin.command(command, **fields)  # type: ignore[no-any-return]
 
     def cursor(self, db: str, command: Document) -> Iterator[RawBSONDocument]:
         """Run a command that returns a cursor, and yield its documents."""

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from pymongo.errors import OperationFailure, PyMongoError
 
@@ -34,8 +34,6 @@ from psdb.sync.job import (
 )
 from psdb.sync.reports import print_message, progress_line, table
 from psdb.sync.transfer import Transfer
-
-T = TypeVar("T")
 
 _COPY_THREADS: Final = 4
 _SAVE_SECONDS: Final = 1.0
@@ -201,7 +199,7 @@ class Runner:
         for line in job.outcome:
             print_message(line)
 
-    def _retry(self, operation: Callable[[], T]) -> T:
+    def _retry[T](self, operation: Callable[[], T]) -> T:
         """Run an idempotent operation until it ends without a transient error."""
         while True:
             try:

@@ -21,7 +21,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from bson import encode
 from bson.raw_bson import RawBSONDocument
@@ -38,8 +38,6 @@ from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code
-
-T = TypeVar("T")
 
 BATCH_DOCUMENTS: Final = 1000
 BATCH_BYTES: Final = 4 * 1024 * 1024
@@ -362,7 +360,7 @@ class Transfer:
         return self._write(ns, failed, command, may_redefine=False)
 
 
-def batches(
+def batches[T](
     items: Iterable[T], size: Callable[[T], int], count_max: int = BATCH_DOCUMENTS
 ) -> Iterator[list[T]]:
     """Group items into batches of at most `BATCH_BYTES`. A larger item forms a batch by itself."""

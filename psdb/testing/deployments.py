@@ -9,7 +9,7 @@ from base64 import b64encode
 from collections.abc import Callable, Mapping, Sequence
 from itertools import zip_longest
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
 import psdb
 from psdb.testing import open_clients
@@ -24,8 +24,8 @@ from psdb_base import libraries, mongodb_versions, optional
 if TYPE_CHECKING:
     from pymongo import AsyncMongoClient, MongoClient
 
-Durability: TypeAlias = Literal["disk", "none"]
-Member: TypeAlias = str | tuple[str, int | None]
+type Durability = Literal["disk", "none"]
+type Member = str | tuple[str, int | None]
 """A server address: the string `host:port`, or the tuple `(host, port)` that PyMongo uses."""
 HEARTBEAT_MS: Final = 500
 _WAIT_SECONDS: Final = 30.0

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
-User: TypeAlias = str | Mapping[str, Any]
+type User = str | Mapping[str, Any]
 """Text in `NOTATION`, or a mapping with `user`, `pwd`, `roles` and optionally `db`."""
 NOTATION: Final = "[DB/]NAME:PASSWORD:ROLE[@DB],…"
 _TEXT: Final = re.compile(r"(?:([^/:]+)/)?([^:]+):(.+):([^:]*)")

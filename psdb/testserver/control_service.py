@@ -73,7 +73,7 @@ class ControlService:
             request = json.loads(await reader.readline())
             writer.write(json.dumps(await self.execute(request)).encode() + b"\n")
             await writer.drain()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             pass  # the client has disconnected
         finally:
             writer.close()

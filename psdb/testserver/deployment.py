@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -34,7 +34,6 @@ from psdb_wire.pool import ConnectionPool
 from psdb_world.real import RealClock, real_world
 from psdb_world.testing.application_clock import ApplicationClock
 
-T = TypeVar("T")
 START_SECONDS_MAX: Final = 60.0
 STOP_SECONDS_MAX: Final = 20.0
 POLL_SECONDS: Final = 0.005
@@ -308,7 +307,7 @@ class Deployment:
             )
         return await pool.command(db, command, timeout_seconds=seconds)
 
-    async def wait_until(
+    async def wait_until[T](
         self,
         condition: str,
         probe: Callable[[], Awaitable[T | None]],

@@ -11,7 +11,7 @@ import asyncio
 import itertools
 from base64 import b64decode
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -404,7 +404,7 @@ async def _shard_of(deployment: Deployment, ns: str, find: Document) -> str:
     return str(shards[0]["shardName"])
 
 
-FaultFunction: TypeAlias = Callable[[FaultInjector, Document], Awaitable[Fault]]
+type FaultFunction = Callable[[FaultInjector, Document], Awaitable[Fault]]
 
 FAULTS: Final[dict[str, FaultFunction]] = {
     "delay": delay,

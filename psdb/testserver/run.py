@@ -9,7 +9,7 @@ import sys
 import tempfile
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from psdb.launch.fork_server import ForkServer, Launcher, Main
 from psdb.launch.imports import importing_server
@@ -18,7 +18,7 @@ from psdb_world.platforms import system
 if TYPE_CHECKING:
     from psdb.testserver.service import Service
 
-Work: TypeAlias = Callable[["Service"], Awaitable[int]]
+type Work = Callable[["Service"], Awaitable[int]]
 
 
 def run(work: Work, main: Main) -> int:

@@ -74,7 +74,7 @@ def _ask(
 ) -> Document:
     """Run a status command. A refusal becomes one of the problems, and returns an empty reply."""
     try:
-        return client.admin.command(command, target, **fields)
+        return client.admin.command(command, target, **fields)  # type: ignore[no-any-return]
     except OperationFailure as error:
         if error.code == Code.UNAUTHORIZED and command in _FOR_MONITORS:
             return _ask(client, found, _FOR_MONITORS[command], target)

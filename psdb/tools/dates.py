@@ -79,7 +79,7 @@ def from_local(time: int) -> int:
     try:
         local = _EPOCH.replace(tzinfo=_local_zone) + timedelta(seconds=(time - shift) // 1000)
         return int(local.timestamp()) * 1000 + time % 1000 + shift
-    except (OSError, OverflowError, ValueError):  # Windows has no offsets before 1970
+    except OSError, OverflowError, ValueError:  # Windows has no offsets before 1970
         raise ValueError("the local time zone is unknown for this year; use UTC") from None
 
 

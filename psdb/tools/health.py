@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pymongo import MongoClient
 from pymongo.errors import NetworkTimeout, OperationFailure, PyMongoError
@@ -26,14 +26,13 @@ from psdb_server.diagnostics import findings
 from psdb_server.diagnostics.findings import CHECK_SECONDS, Finding, Kind
 from psdb_server.diagnostics.survey import HELLO_SECONDS, Answer
 
-T = TypeVar("T")
 _REPLY_MS: Final = int(2000 * CHECK_SECONDS)
 """The socket timeout that a check through a router needs."""
 _LOGIN_SECONDS: Final = 3.5
 _CLOSE_SECONDS: Final = 0.2
 
 
-async def in_thread(function: Callable[..., T], *arguments: Any) -> T:
+async def in_thread[T](function: Callable[..., T], *arguments: Any) -> T:
     future: Future[T] = Future()
 
     def run() -> None:

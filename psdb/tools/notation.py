@@ -170,7 +170,7 @@ class Parser:
             self.fail(f"{symbol} needs a number on each side")
         try:
             result = _OPERATIONS[symbol](*numbers)
-        except (ArithmeticError, ValueError):
+        except ArithmeticError, ValueError:
             self.fail("the result is not a number")
         is_whole = float not in map(type, numbers) and result == int(result)
         return int(result) if is_whole and abs(result) < 2**63 else float(result)
@@ -238,7 +238,7 @@ class Parser:
         if next(iter(document), "").startswith("$"):
             try:
                 return self.unwrap(document)
-            except (ArithmeticError, BSONError, LookupError, TypeError, ValueError):
+            except ArithmeticError, BSONError, LookupError, TypeError, ValueError:
                 self.fail(f"invalid value for {next(iter(document))}")
         return document
 

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from psdb_base.errors import MongoError
 from psdb_server.dispatch.error_labels import OUTAGE_CODES
 from psdb_server.peers.shards import Shard
 
-T = TypeVar("T")
 _TURN_SECONDS: Final = 1.0
 
 
@@ -28,7 +27,9 @@ def seems_down(shard: Shard) -> bool:
     return is_down(shard) or 0 < len(shard.failures()) == len(shard.pools())
 
 
-async def first_answer(shards: Sequence[Shard], read: Callable[[Shard], Awaitable[T]]) -> T | None:
+async def first_answer[T](
+    shards: Sequence[Shard], read: Callable[[Shard], Awaitable[T]]
+) -> T | None:
     """Give each shard that is not down a short turn at a read, because a monitor may be late.
 
     Returns None if there is no choice, or if no shard answers in its turn. The caller then waits

@@ -25,7 +25,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -76,7 +76,7 @@ class _Read(Struct, frozen=True):
     is_verified: bool
 
 
-_Key: TypeAlias = tuple[str, bytes, Callable[[Document], bool], bool]
+type _Key = tuple[str, bytes, Callable[[Document], bool], bool]
 
 
 def _never(_reply: Document) -> bool:

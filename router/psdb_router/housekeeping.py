@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct, field
 
@@ -32,7 +32,7 @@ _IDS_MAX: Final = 100_000
 _CONNECTIONS_MAX: Final = 8
 _DELIVERY_SECONDS: Final = 60.0
 
-_Delivery: TypeAlias = asyncio.Task[Document | None]
+type _Delivery = asyncio.Task[Document | None]
 
 
 class _Backlog(Struct):

@@ -62,7 +62,7 @@ class Judge:
         """Run a case once on each server."""
         try:
             expected = self.mongodb.run(collections, case)
-        except (Crash, SetupError):
+        except Crash, SetupError:
             return Outcome(collections, case, Verdict.NO_REFERENCE)
         try:
             return _outcome(collections, case, expected, self.psdb.run(collections, case))
@@ -108,7 +108,7 @@ class Judge:
         for number, variant in enumerate(equivalent_collections(outcome.collections, case)):
             try:
                 other = self.mongodb.run(variant, case)
-            except (Crash, SetupError):
+            except Crash, SetupError:
                 continue
             unstable = number == 0 and first_difference(case, outcome.expected, other) is not None
             if unstable or first_difference(case, other, outcome.actual) is None:

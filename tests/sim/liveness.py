@@ -69,5 +69,5 @@ class SimLiveness:
             self._ways[address] = await open_connection(
                 self._network, f"{host}:{port}", self._greeting, lost
             )
-        except (OSError, MongoError):
+        except OSError, MongoError:
             del self._ways[address]

@@ -24,12 +24,11 @@ import random
 import struct
 from array import array
 from collections.abc import Callable, Coroutine, Iterator
-from typing import Any, TypeVar
+from typing import Any
 from zlib import crc32 as _crc32
 
 from psdb_base.scheduling.scheduler import IDLE_SECONDS, Scheduler
 
-T = TypeVar("T")
 START_SECONDS = 1000.0
 _TASKS_BEFORE_PRUNING = 512
 _EDGE_SECONDS = 1e-9
@@ -320,7 +319,7 @@ class SimLoop(asyncio.BaseEventLoop):
             )
         return self._schedulers[owner]
 
-    def start_for(self, owner: Owner, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def start_for[T](self, owner: Owner, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Begin a task on a machine."""
         context = contextvars.copy_context()
         context.run(OWNER.set, owner)
@@ -349,7 +348,7 @@ class SimLoop(asyncio.BaseEventLoop):
         if owner.held:
             self.call_soon(self._catch_up, owner)
 
-    async def run_for(self, owner: Owner, work: Coroutine[Any, Any, T]) -> T:
+    async def run_for[T](self, owner: Owner, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on a machine. Raises PowerLost if the power fails first."""
         ended: asyncio.Future[None] = self.create_future()
 
@@ -414,7 +413,7 @@ def running(loop: SimLoop) -> Iterator[SimLoop]:
             gc.enable()
 
 
-def run(loop: SimLoop, main: Coroutine[Any, Any, T]) -> T:
+def run[T](loop: SimLoop, main: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to its end on a loop; the loop cannot be used again."""
     with running(loop):
         return loop.run_until_complete(loop.create_task(main))

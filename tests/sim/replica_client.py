@@ -79,7 +79,7 @@ class SetClient:
             for member in members:
                 try:
                     reply = await member.command("admin", {"hello": 1})
-                except (ConnectionLost, MongoError):
+                except ConnectionLost, MongoError:
                     continue
                 if reply["isWritablePrimary"]:
                     self.primary = member

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from msgspec import structs
@@ -26,7 +26,6 @@ from support.agg_kit import Case, Fails, encoded, run_case
 from support.simdisk import SimDisk
 
 Doc = dict[str, Any]
-T = TypeVar("T")
 
 DB = "db"
 SPLIT_AT = (2, 4)
@@ -80,7 +79,7 @@ class Cluster:
         self._last_id += 1
         return self._last_id
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         return self.loop.run_until_complete(work)
 
     def command(self, command: Doc, db: str = DB) -> Doc:

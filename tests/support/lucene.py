@@ -76,7 +76,7 @@ def translated_texts(analyzer, count):
             try:
                 with path.open("rb") as file:
                     catalog = gettext.GNUTranslations(file)._catalog
-            except (ValueError, IndexError):  # a malformed header
+            except ValueError, IndexError:  # a malformed header
                 continue
             texts.update(catalog if code == "en" else catalog.values())
     usable = sorted(text for text in texts if type(text) is str and 0 < len(text) < 2000)

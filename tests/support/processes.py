@@ -26,7 +26,7 @@ def runs(pid: int) -> bool:
     try:
         os.kill(pid, 0)
         return not HAS_PROCESS_TABLE or psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
-    except (ProcessLookupError, psutil.NoSuchProcess):
+    except ProcessLookupError, psutil.NoSuchProcess:
         return False
 
 

@@ -35,7 +35,7 @@ def checkout_of(commit, tmp_path):
         return "env", "-u", "PYTHONPATH", isolated, "sh", "-c", 'shift && exec "$0" "$@"', python
     try:
         archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip(f"commit {commit} is not in this checkout's history")
     (tree := tmp_path / "release").mkdir()
     subprocess.run(["tar", "-x", "-C", tree], input=archive, check=True)

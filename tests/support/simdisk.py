@@ -22,11 +22,10 @@ import random
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from psdb_world.ports import SyncError
 
-T = TypeVar("T")
 Fault = Callable[[str, str], None]
 """A hook called with (operation, path) before each operation. It raises OSError to fail it."""
 
@@ -369,7 +368,7 @@ class SimDisk:
 
         return release
 
-    def submit(self, thread: str, work: Callable[[], T]) -> Awaitable[T]:
+    def submit[T](self, thread: str, work: Callable[[], T]) -> Awaitable[T]:
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()
         if self.dead:
@@ -412,7 +411,7 @@ class SimDisk:
         idle = not busy and not self.sync_seconds
         return idle and self._random.random() < 0.5
 
-    def run_inline(self, thread: str, work: Callable[[], T]) -> T:
+    def run_inline[T](self, thread: str, work: Callable[[], T]) -> T:
         return work()
 
     def release(self, thread: str) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any
 
 from bson import Binary, Int64
 from msgspec.structs import replace
@@ -19,7 +19,6 @@ from support.simdisk import SimDisk
 from support.store_kit import run
 from support.work import LoopWork
 
-T = TypeVar("T")
 Doc = dict[str, Any]
 
 IN_TRANSACTION: Doc = {
@@ -86,7 +85,7 @@ def _no_host() -> ScriptHost:
     raise AssertionError("a simulated server cannot run JavaScript")
 
 
-def on_deployment(
+def on_deployment[T](
     scenario: Callable[[Deployment], Awaitable[T]], shards: int = 1, *, scripting: bool = False
 ) -> T:
     """With `scripting`, slow filters are applied after their plans, as on a default server."""

@@ -6,7 +6,7 @@ import asyncio
 import json
 import re
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from psdb_base.documents.order import key
 from psdb_base.documents.values import Document
@@ -20,7 +20,6 @@ from psdb_world.ports import Random, World
 from support.logs import ListLog
 from support.simdisk import SimDisk
 
-T = TypeVar("T")
 DBPATH = "/db"
 
 
@@ -72,7 +71,7 @@ class SimClock:
         return self._loop.now
 
 
-def run(scenario: Callable[[World], Coroutine[Any, Any, T]], disk: SimDisk, seed: int = 1) -> T:
+def run[T](scenario: Callable[[World], Coroutine[Any, Any, T]], disk: SimDisk, seed: int = 1) -> T:
     """Run a scenario in virtual time over a simulated disk."""
     loop = VirtualLoop()
     clock = SimClock(loop)

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from pymongo.errors import PyMongoError
 
-T = TypeVar("T")
 
-
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T],
     description: str = "the condition holds",
     *,

@@ -5,7 +5,7 @@ They are kept in memory only. A new config primary finds each of them again with
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -25,7 +25,7 @@ JUMBO: Final = (
     "it has shrunk, run clearJumboFlag"
 )
 
-_Key: TypeAlias = tuple[Any, ...]
+type _Key = tuple[Any, ...]
 
 
 class Setback(Struct, frozen=True):

@@ -178,7 +178,7 @@ async def _data_sizes(cluster: ClusterContext) -> dict[str, float]:
         try:
             async with asyncio.timeout(_SIZE_SECONDS):
                 reply = await cluster.peers.hand_over(row["host"], {"_shardsvrDataSize": 1})
-        except (MongoError, TimeoutError):
+        except MongoError, TimeoutError:
             return _FULL
         return float(reply["size"])
 

@@ -43,7 +43,7 @@ async def _check_pair(cluster: ClusterContext, host: str, shard: Document) -> No
     try:
         async with asyncio.timeout(_ANSWER_SECONDS):
             await cluster.peers.hand_over(shard["host"], {"ping": 1})
-    except (MongoError, TimeoutError):
+    except MongoError, TimeoutError:
         return  # a shard that is down must not prevent the addition of its replacement
     await _check_link(cluster, host, shard["host"], shard["_id"])
     await _check_link(cluster, shard["host"], host, "")

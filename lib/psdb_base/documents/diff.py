@@ -25,7 +25,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import compress, islice
 from operator import is_not
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from psdb_base.documents import order
 from psdb_base.documents.paths import updated_index
@@ -80,10 +80,10 @@ class EachElement(NamedTuple):
     selected: Callable[[list[Any]], Sequence[int]]
 
 
-Written: TypeAlias = "WrittenPaths | Appended | Rewritten | EachElement | None"
-WrittenPaths: TypeAlias = Mapping[str, Written]
+type Written = WrittenPaths | Appended | Rewritten | EachElement | None
+type WrittenPaths = Mapping[str, Written]
 """A tree of the paths that an update wrote. None marks a value that was replaced whole."""
-WrittenPathsGetter: TypeAlias = Callable[[], WrittenPaths]
+type WrittenPathsGetter = Callable[[], WrittenPaths]
 
 
 def diff(old: Document, new: Document, along: WrittenPathsGetter | None = None) -> Document:

@@ -27,7 +27,7 @@ and must not compare values with Python's `==`, under which `1 == True == 1.0`. 
 from __future__ import annotations
 
 import enum
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.binary import OLD_BINARY_SUBTYPE, Binary
 from bson.datetime_ms import DatetimeMS
@@ -36,7 +36,7 @@ from bson.int64 import Int64
 from bson.objectid import ObjectId
 from msgspec import Struct
 
-Document: TypeAlias = dict[str, Any]
+type Document = dict[str, Any]
 """A decoded document; values are those of the table above."""
 
 SCALAR_TYPES: Final = frozenset(

@@ -111,7 +111,7 @@ def decode(raw: bytes) -> Document:
         doc: Document = (_c_decode if len(raw) < LARGE_BYTES else _decode_long)(raw, options)
         if _c_encode(doc, False, OPTIONS, False) == raw:
             return doc
-    except (InvalidBSON, RecursionError, SystemError):
+    except InvalidBSON, RecursionError, SystemError:
         pass  # the exact decoder produces MongoDB's error message
     return exact_codec.decode(raw, NESTING_MESSAGE_MAX)
 
@@ -122,7 +122,7 @@ def decode_plain(raw: bytes) -> Document:
         return decode(raw)
     try:
         doc: Document = (_c_decode if len(raw) < LONG_SCAN_BYTES else _decode_long)(raw, OPTIONS)
-    except InvalidBSON:  # PyMongo 4.6 encodes a UUID of the wrong length, but does not decode it
+    except InvalidBSON:  # PyMongo 4.15 encodes a UUID of the wrong length, but does not decode it
         return exact_codec.decode(raw, NESTING_MESSAGE_MAX)
     return doc
 
@@ -203,7 +203,7 @@ def is_plain(
     try:
         if not round_trips and _c_encode(doc, False, OPTIONS, False) != raw:
             return False
-    except (InvalidDocument, SystemError):
+    except InvalidDocument, SystemError:
         return False
     if len(raw) >= LARGE_BYTES:
         pace_bytes(len(raw))

@@ -16,7 +16,7 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Iterator
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.exact_codec import check_depth
@@ -230,7 +230,7 @@ class _Container(NamedTuple):
     fields: list[tuple[str, _Node]]
 
 
-_Node: TypeAlias = _Container | _Series
+type _Node = _Container | _Series
 
 
 def _decode_interleaved(reader: _Reader) -> Iterator[Value | None]:

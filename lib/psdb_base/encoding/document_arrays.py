@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from io import BytesIO
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.scheduling.pausing import BYTES_PER_STEP, LARGE_BYTES, pace
 
@@ -36,7 +36,7 @@ class LongArray:
         out.write(b"\0")
 
 
-Piece: TypeAlias = bytes | LongArray
+type Piece = bytes | LongArray
 
 
 def array_pieces(raws: list[bytes]) -> tuple[int, list[Piece]]:

@@ -476,6 +476,6 @@ def raw_from_line(value: dict[str, Any]) -> bytes:
     if EXACT in value:
         try:
             return a2b_base64(value[EXACT])
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise _malformed_value(EXACT) from None
     return bson_codec.encode(_read_fields(value))

@@ -10,13 +10,13 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable
 from itertools import chain
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.encoding.exact_codec import skip_value
 from psdb_base.encoding.short_elements import FIXED_SIZES, short_elements
 from psdb_base.scheduling.pausing import pace
 
-Spans: TypeAlias = list[tuple[int, int]]
+type Spans = list[tuple[int, int]]
 """The start and end offsets of elements, in document order."""
 
 _PREFIXED_SIZES: Final = {0x02: 4, 0x03: 0, 0x04: 0}

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import warnings
 from datetime import datetime
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from psdb_base import libraries
 
 if TYPE_CHECKING:
     from cryptography import x509
 
-Subject: TypeAlias = list[list[tuple[str, str]]]
+type Subject = list[list[tuple[str, str]]]
 """The relative distinguished names in certificate order, each a list of (attribute, value)."""
 _SHORT_NAMES: Final = {
     "0.9.2342.19200300.100.1.1": "UID",

@@ -8,9 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Final
 
 _OPERAND_VALUES_MAX: Final = 4096
 """An operand of this size is examined well within a slice."""
@@ -18,7 +16,9 @@ _RETAINED_MAX: Final = 64
 _RETAINED: Final[ContextVar[list[Any] | None]] = ContextVar("RETAINED", default=None)
 
 
-async def as_large_request(work: Coroutine[Any, Any, T], release: Callable[[list[Any]], None]) -> T:
+async def as_large_request[T](
+    work: Coroutine[Any, Any, T], release: Callable[[list[Any]], None]
+) -> T:
     """Await the handler of a large request, and then pass what it has retained to `release`."""
     outer, values = _RETAINED.get(), list[Any]()
     _RETAINED.set(values)
@@ -29,7 +29,7 @@ async def as_large_request(work: Coroutine[Any, Any, T], release: Callable[[list
         release(values)
 
 
-def retain(value: T) -> T:
+def retain[T](value: T) -> T:
     """Return a value. In a large request, keep it until the end, to release it in slices."""
     values = _RETAINED.get()
     # The command's own operands are compiled first. Later ones may be compiled for each document.

@@ -4,18 +4,16 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Collection
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from psdb_base.scheduling.pausing import pace, paced
-
-T = TypeVar("T")
 
 RUN: Final = 4096
 """The number of items that are sorted in one call."""
 _SAMPLES_PER_RUN: Final = 64
 
 
-def paced_sorted(
+def paced_sorted[T](
     items: Collection[T], key: Callable[[T], Any] | None = None, *, reverse: bool = False
 ) -> list[T]:
     """Return the same as `sorted`. The keys must be totally ordered."""

@@ -29,15 +29,12 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from contextvars import Context, ContextVar
 from itertools import chain, islice
 from operator import length_hint
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from greenlet import getcurrent, greenlet
 
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.scheduler import SLICE_SECONDS, Permits, Scheduler, Turn, running
-
-T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., Any])
 
 CHECK: Final[ContextVar[Callable[[int], None] | None]] = ContextVar("CHECK", default=None)
 """Raises if the running operation must stop. It receives a count of steps, or 0 after a pause."""
@@ -94,7 +91,7 @@ class Pause:
     count = 0
 
 
-def pausable(function: F) -> F:
+def pausable[F: Callable[..., Any]](function: F) -> F:
     """Declare that other requests may run during any call that a function makes. Costs nothing."""
     codes = [function.__code__]
     for code in codes:  # including its comprehensions and inner functions
@@ -234,7 +231,7 @@ def in_background(
     turn.add_done_callback(next_slice, context=context)
 
 
-def within_slice(work: Callable[..., T], *arguments: Any) -> T:
+def within_slice[T](work: Callable[..., T], *arguments: Any) -> T:
     """Call a pausable function where no pause is possible. It raises TooLongError instead."""
     if type(getcurrent()) is not _Runner:
         running.steps = 0  # the fast path begins a slice of its own
@@ -257,7 +254,7 @@ def repetition(number: int) -> Iterator[None]:
             running.end, running.steps = end, max(0, running.steps)
 
 
-def off_loop(thread: str, work: Callable[[], T]) -> Callable[[], T] | None:
+def off_loop[T](thread: str, work: Callable[[], T]) -> Callable[[], T] | None:
     """Pause while a thread runs one long call that releases or shares the interpreter lock.
 
     Return a function that gives the call's result or raises its error, or None if the callers allow
@@ -290,7 +287,7 @@ def pace_bytes(size: int) -> None:
     pace(size // BYTES_PER_STEP)
 
 
-def paced(items: Iterable[T], steps: int = 1) -> Iterable[T]:
+def paced[T](items: Iterable[T], steps: int = 1) -> Iterable[T]:
     """Iterate over items, counting `steps` for each. An iterator is read ahead in chunks."""
     size = length_hint(items, CHUNK + 1) * steps
     if size <= CHUNK:
@@ -300,7 +297,7 @@ def paced(items: Iterable[T], steps: int = 1) -> Iterable[T]:
     return chain.from_iterable(chunks(items, steps))
 
 
-def chunks(items: Iterable[T], steps: int = 1) -> Iterator[list[T]]:
+def chunks[T](items: Iterable[T], steps: int = 1) -> Iterator[list[T]]:
     """Yield the items in short lists, counting `steps` for each item."""
     rest, size = iter(items), max(1, CHUNK // steps)
     while chunk := list(islice(rest, size)):
@@ -308,7 +305,7 @@ def chunks(items: Iterable[T], steps: int = 1) -> Iterator[list[T]]:
         yield chunk
 
 
-def with_pause_points(functions: list[F]) -> list[F]:
+def with_pause_points[F: Callable[..., Any]](functions: list[F]) -> list[F]:
     """Return equivalent functions, for a loop that calls each in turn and counts nothing itself."""
     functions = list(functions)
     for at in range(_CALLS_PER_COUNT, len(functions), _CALLS_PER_COUNT):
@@ -316,7 +313,7 @@ def with_pause_points(functions: list[F]) -> list[F]:
     return functions
 
 
-def counting(function: F, steps: int) -> F:
+def counting[F: Callable[..., Any]](function: F, steps: int) -> F:
     """Return a function that counts `steps` before each call."""
 
     def counted(*arguments: Any) -> Any:
@@ -326,7 +323,7 @@ def counting(function: F, steps: int) -> F:
     return cast("F", counted)
 
 
-def uninterrupted(function: Callable[[], T]) -> T:
+def uninterrupted[T](function: Callable[[], T]) -> T:
     """Call a function that works for several operations: it neither pauses nor sees a deadline."""
     token = CHECK.set(None)
     try:
@@ -417,12 +414,12 @@ class _Runner(greenlet):  # type: ignore[misc]
         return message
 
 
-async def hosted(coroutine: Coroutine[Any, Any, T]) -> T:
+async def hosted[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Await a coroutine in which pause points take effect. Each step costs a few microseconds."""
     return await _host(coroutine)
 
 
-async def hosted_for_all(coroutine: Coroutine[Any, Any, T]) -> T:
+async def hosted_for_all[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Like `hosted`, for work that belongs to no single operation and so cannot be interrupted."""
     token = CHECK.set(None)
     try:
@@ -433,7 +430,7 @@ async def hosted_for_all(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 @types.coroutine
-def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
+def _host[T](coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
     if type(getcurrent()) is _Runner:  # an in-process router calls its shard
         return cast("T", (yield from cast("Any", coroutine)))
     resume: Callable[[Any], Any] = coroutine.send
@@ -443,7 +440,7 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
         host: Any = getcurrent()
         try:
             runner = host.idle.pop()
-        except (AttributeError, IndexError):
+        except AttributeError, IndexError:
             runner = _new_runner(host)
         runner.parent, runner.gr_context = host, host.gr_context
         # A slice continues after a wait, so that pauses do not depend on other requests.

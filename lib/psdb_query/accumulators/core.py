@@ -11,7 +11,7 @@ from __future__ import annotations
 import importlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from typing import Any, ClassVar, Final, TypeAlias
+from typing import Any, ClassVar, Final
 
 from msgspec import Struct
 
@@ -25,7 +25,7 @@ from psdb_query.expressions.core import ARRAY_LITERAL, CONSTANT, FIELD_PATH, OBJ
 from psdb_query.repeated_arguments import combine_arguments
 from psdb_query.sorting import Sorter, column_of
 
-Values: TypeAlias = Callable[[list[Document], Env], list[Any]]
+type Values = Callable[[list[Document], Env], list[Any]]
 """`(batch, environment) -> one value per document`, with MISSING for absent values."""
 
 

@@ -14,7 +14,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from itertools import chain
 from types import NoneType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.code import Code
 from bson.datetime_ms import DatetimeMS
@@ -34,7 +34,7 @@ from psdb_query import regex
 from psdb_query.context import Collation
 from psdb_query.filters import tree
 
-Cut: TypeAlias = tuple[bytes, int]
+type Cut = tuple[bytes, int]
 
 
 class Interval(Struct, frozen=True):
@@ -46,7 +46,7 @@ class Interval(Struct, frozen=True):
     high_value: Any
 
 
-Intervals: TypeAlias = tuple[Interval, ...]
+type Intervals = tuple[Interval, ...]
 """Disjoint intervals in ascending order."""
 
 

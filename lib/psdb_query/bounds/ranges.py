@@ -14,7 +14,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from operator import itemgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -25,17 +25,17 @@ from psdb_base.scheduling.pausing import CHUNK, paced
 from psdb_query.bounds.intervals import Cut, FieldBounds, Interval
 from psdb_query.bounds.keys import component_ends
 
-Range: TypeAlias = tuple[bytes, bytes]
+type Range = tuple[bytes, bytes]
 
 PREFIX_END: Final = b"\xff"
 RANGES_MAX: Final = 256
 """The bounds of two fields are multiplied out only if that gives at most this many ranges."""
 _low_of: Final = itemgetter(0)
 
-Run: TypeAlias = tuple[bool, bytes]
+type Run = tuple[bool, bytes]
 """Whether a key is in bounds, and the edge up to which the following keys share that answer."""
 
-PointKey: TypeAlias = Callable[[Any], bytes]
+type PointKey = Callable[[Any], bytes]
 
 
 class FieldEncoding(Struct, frozen=True):

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
-Tailoring: TypeAlias = dict[str, tuple[str, int]]
+type Tailoring = dict[str, tuple[str, int]]
 """Maps a lowercase, composed letter to `(base letter, rank after it)`; 0 is the base itself."""
 
 ASCII_ORDER: Final = "\t\n\x0b\x0c\r _-,;:!?.'\"()[]{}@*/\\&#%`^+<=>|~$"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -51,7 +51,7 @@ class Groups(Struct, frozen=True):
         return np.bincount(self.of_rows[rows], minlength=len(self))
 
 
-Reducer: TypeAlias = Callable[[Any, Column, Groups], None]
+type Reducer = Callable[[Any, Column, Groups], None]
 """Adds the values of an accumulator's argument to its states. It must handle every type."""
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping
 from itertools import pairwise
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -15,7 +15,7 @@ from psdb_query.columnar.segments import Array, Ints, Mask, offsets_of, segment_
 from psdb_query.projection import Projection
 from psdb_query.projections import tree
 
-Selection: TypeAlias = Mapping[str, "Selection | None"]
+type Selection = Mapping[str, "Selection | None"]
 """Field names, each with the selection of its own fields or None for its whole value."""
 _SLICED_BYTES_MIN: Final = 512
 """Ranges of this mean length are copied faster one by one than in vectorized blocks."""

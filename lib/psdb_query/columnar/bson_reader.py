@@ -122,12 +122,12 @@ class Buffer:
         unfinished = np.flatnonzero(lengths == 8)
         for _ in range(_NAME_WORDS_MAX):
             if not len(unfinished):
-                return ends + 1
+                return ends + 1  # type: ignore[no-any-return]
             lengths = _leading_nonzero_bytes(self.words[ends[unfinished]])
             ends[unfinished] += lengths
             unfinished = unfinished[lengths == 8]
         ends[unfinished] = [self.raw.index(0, at) for at in ends[unfinished].tolist()]
-        return ends + 1
+        return ends + 1  # type: ignore[no-any-return]
 
     def common_run(self, starts: Ints, types: Array) -> list[tuple[bytes, int]]:
         """Return the first elements whose headers are equal at all offsets, each with its end.
@@ -170,7 +170,7 @@ class Buffer:
         ends = starts + _FIXED_SIZE[types] + _IS_SIZED[types] * self.int32[starts]
         if len(regexes := np.flatnonzero(types == _BSON_REGEX)):
             ends[regexes] = self.string_ends(self.string_ends(starts[regexes]))
-        return ends
+        return ends  # type: ignore[no-any-return]
 
 
 def _blocks(data: Array, size: int = _BLOCK_BYTES) -> Array:

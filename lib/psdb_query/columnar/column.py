@@ -24,7 +24,7 @@ from functools import cached_property
 from itertools import chain, repeat
 from sys import getsizeof
 from types import NoneType
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
@@ -70,7 +70,7 @@ DECIMAL_PREFIX: Final = "13"
 ELEMENTS_MAX: Final = 1 << 21
 """The most array elements that one vectorized step may expand."""
 
-Names: TypeAlias = frozenset[str] | None
+type Names = frozenset[str] | None
 """The top-level fields that a consumer of documents reads, or None for all."""
 
 

@@ -105,7 +105,7 @@ class Scaled(Struct, frozen=True):
         coefficients = self.signed(least := int(self.exponents.min()))
         whole, rest = divmod(Fraction(number) * 10**-least, 1)
         require(abs(whole) < _MAGNITUDE_MAX)
-        return np.where(coefficients == whole, -int(rest > 0), (coefficients > whole) * 2 - 1)
+        return np.where(coefficients == whole, -int(rest > 0), (coefficients > whole) * 2 - 1)  # type: ignore[no-any-return]
 
     def sums(self, owners: Ints, size: int) -> Scaled:
         """Return the sums of `size` groups, each with the exponent of its most precise term."""

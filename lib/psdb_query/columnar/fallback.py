@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, ParamSpec, TypeVar
+from typing import Final
 
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import TooLongError, pace
 from psdb_query import steps
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _LOOP_STEPS_MAX: Final = 100_000
 """The budget for row code that loops over arrays within one batch, which is not given a thread."""
@@ -34,7 +31,7 @@ def count_kernel(rows: int) -> None:
     pace(_KERNEL_STEPS + rows // _ROWS_PER_STEP)
 
 
-def attempt(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
+def attempt[**P, T](work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
     """Run vectorized work that has no side effects. None means that row code must redo it.
 
     A query error also yields None. Vectorized code may evaluate operands that row code skips, so
@@ -43,7 +40,7 @@ def attempt(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None
     try:
         with np.errstate(all="ignore"), steps.limited(_LOOP_STEPS_MAX):
             return work(*args, **kwargs)
-    except (UnsupportedError, TooLongError, RecursionError):
+    except UnsupportedError, TooLongError, RecursionError:
         return None
     except MongoError as error:
         if not is_interruption(error):

@@ -11,7 +11,7 @@ from decimal import Decimal
 from functools import partial
 from itertools import chain, repeat, takewhile
 from operator import contains
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
@@ -50,11 +50,11 @@ from psdb_query.filters.traverse import Test
 from psdb_query.filters.types import NUMBER_CODES
 from psdb_query.regex.engine import compile_regex, quick_search
 
-Match: TypeAlias = Callable[[Column, Env], Mask]
+type Match = Callable[[Column, Env], Mask]
 """A predicate on a batch of documents."""
-ColumnTest: TypeAlias = Callable[[Column], Mask]
+type ColumnTest = Callable[[Column], Mask]
 """A predicate on the values of a column."""
-Kernel: TypeAlias = Callable[[Column], "Mask | None"]
+type Kernel = Callable[[Column], "Mask | None"]
 """A predicate on values of one type, which returns None if it does not handle them."""
 
 

@@ -144,7 +144,7 @@ def _compare_shallowly(left: Column, right: Column) -> Ints:
         require((left.tags[tied] == ARRAY).all() and not np.minimum(*lengths).any())
         signs[tied] = np.sign(lengths[0] - lengths[1])
     signs[~nested] = compare(left.take(~nested), right.take(~nested))
-    return signs
+    return signs  # type: ignore[no-any-return]
 
 
 def extremes(column: Column, groups: Ints, size: int, *, greatest: bool) -> Column:

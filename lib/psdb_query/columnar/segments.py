@@ -6,17 +6,17 @@ A segmented array stores a list of lists as one flat array and the length of eac
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.numpy_import import np
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
 
-Array: TypeAlias = "NDArray[Any]"
-Ints: TypeAlias = "NDArray[np.int64]"
-Floats: TypeAlias = "NDArray[np.float64]"
-Mask: TypeAlias = "NDArray[np.bool_]"
+type Array = NDArray[Any]
+type Ints = NDArray[np.int64]
+type Floats = NDArray[np.float64]
+type Mask = NDArray[np.bool_]
 
 _TABLE_SLOTS_PER_ROW: Final = 4
 """Keys in a range of up to this many values per row are numbered by table lookup, not sorted."""

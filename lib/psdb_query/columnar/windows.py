@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -56,7 +56,7 @@ class Windows(Struct, frozen=True):
     is_sliding: bool
 
 
-WindowKernel: TypeAlias = Callable[[Column, Windows], Column]
+type WindowKernel = Callable[[Column, Windows], Column]
 """Computes a window function from the values of its argument."""
 
 

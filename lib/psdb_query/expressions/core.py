@@ -17,7 +17,7 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, lru_cache
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from bson.decimal128 import Decimal128
 from msgspec import Struct, field
@@ -44,7 +44,6 @@ from psdb_query.expressions import table
 from psdb_query.repeated_arguments import combine_arguments
 from psdb_query.sizes import check_expanded, checked_text, repeats
 
-T = TypeVar("T")
 EMPTY: Final[frozenset[str]] = frozenset()
 WHOLE_DOCUMENT: Final[frozenset[str]] = frozenset(("",))
 _OPERANDS_PER_COUNT: Final = 64
@@ -722,7 +721,7 @@ def compile_named(spec: Any, ctx: CompileContext, fields: NamedOperands) -> dict
     return compiled
 
 
-def parsed_operand(
+def parsed_operand[T](
     operands: Mapping[str, Expr], name: str, parse: Callable[[Any], T], default: T
 ) -> Callable[[Any, Env], T | None]:
     """Return an evaluator for a parsed operand: `default` if it is absent, None if it is nullish.

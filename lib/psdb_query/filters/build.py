@@ -7,7 +7,7 @@ node with a path has both: its match traverses the path and applies its test; se
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, SCALAR_TYPES, Symbol
@@ -22,7 +22,7 @@ from psdb_query.filters.branches import BRANCHES_MIN, branches_of
 from psdb_query.filters.operands import is_regex
 from psdb_query.filters.traverse import Test, match_path
 
-Match: TypeAlias = Callable[[Any, Env], bool]
+type Match = Callable[[Any, Env], bool]
 
 _NO_ENV: Final[Env] = {}
 _LISTS: Final = (tree.And, tree.Nor, tree.Or)

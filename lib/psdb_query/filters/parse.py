@@ -8,7 +8,7 @@ during matching.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.code import Code as JavaScript
 from msgspec import Struct
@@ -58,9 +58,9 @@ class FilterScope(Struct, frozen=True):
         )
 
 
-PathlessParser: TypeAlias = Callable[[str, Any, FilterScope], "tree.Node | None"]
+type PathlessParser = Callable[[str, Any, FilterScope], "tree.Node | None"]
 """`(name, operand, scope) -> node`, or None for an operator that does not affect matching."""
-FieldParser: TypeAlias = Callable[[str, Document, Any, FilterScope], "tree.Node | None"]
+type FieldParser = Callable[[str, Document, Any, FilterScope], "tree.Node | None"]
 """`(path, enclosing operator document, operand, scope) -> node`."""
 
 

@@ -8,7 +8,7 @@ counts; selecting an element by an explicit index in the path is not a search.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents.paths import array_index
 from psdb_base.documents.values import MISSING
@@ -23,7 +23,7 @@ from psdb_query.filters.build import (
 )
 from psdb_query.filters.traverse import Test
 
-Position: TypeAlias = Callable[[Any, Env], "int | bool"]
+type Position = Callable[[Any, Env], "int | bool"]
 """Returns the matching element's index, `NO_INDEX` for a match without one, or False."""
 
 NO_INDEX: Final = -1

@@ -12,7 +12,7 @@ from bisect import bisect_left
 from collections.abc import Callable
 from decimal import Decimal
 from types import NoneType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
@@ -35,7 +35,7 @@ NUMBERS: Final = frozenset({Decimal128, Int64, float, int})
 PLAIN_NUMBERS: Final = frozenset({Int64, float, int})
 """The numeric types that Python compares exactly."""
 
-_Relation: TypeAlias = Callable[[Any, Any], bool]
+type _Relation = Callable[[Any, Any], bool]
 RELATIONS: Final[dict[CompareOp, _Relation]] = {
     "$eq": operator.eq,
     "$gt": operator.gt,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents import order
 from psdb_base.documents.repeated_names import RepeatedName
@@ -22,7 +22,7 @@ _BRANCHES_MAX: Final = 4
 """Only this many branches of a logical operator contribute to a shape."""
 _LOGICAL: Final = ("$and", "$nor", "$or")
 
-FilterShape: TypeAlias = tuple[tuple[str, Any], ...]
+type FilterShape = tuple[tuple[str, Any], ...]
 """The name and kind of each condition. Other kinds than the simple ones only describe the
 operators in use, so they can suggest a plan but prove nothing about a filter."""
 

@@ -13,15 +13,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 from psdb_base.documents.paths import array_index
 from psdb_base.documents.values import MISSING
 from psdb_base.scheduling.pausing import CHUNK, paced
 
-Test: TypeAlias = Callable[[Any], bool]
+type Test = Callable[[Any], bool]
 """A predicate on one value, which may be `MISSING`."""
-Walk: TypeAlias = Callable[[Any], bool]
+type Walk = Callable[[Any], bool]
 """A predicate that follows a path from a document or an array."""
 
 

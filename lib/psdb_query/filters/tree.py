@@ -8,7 +8,7 @@ equality differs from Python's.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 from msgspec import Struct, field
 
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from psdb_query.geo.regions import NearPoint, Region
     from psdb_query.jsonschema.rules import Schema
 
-CompareOp: TypeAlias = Literal["$eq", "$gt", "$gte", "$lt", "$lte"]
-BitsOp: TypeAlias = Literal["$bitsAllClear", "$bitsAllSet", "$bitsAnyClear", "$bitsAnySet"]
+type CompareOp = Literal["$eq", "$gt", "$gte", "$lt", "$lte"]
+type BitsOp = Literal["$bitsAllClear", "$bitsAllSet", "$bitsAnyClear", "$bitsAnySet"]
 
 
 class And(Struct, frozen=True):
@@ -251,7 +251,7 @@ class Guard(Struct, frozen=True):
     rule: GuardRule
 
 
-Node: TypeAlias = (
+type Node = (
     Always
     | And
     | Bits

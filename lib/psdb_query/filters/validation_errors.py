@@ -7,7 +7,7 @@ compared several values of an array, up to ten of them are reported.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -184,7 +184,7 @@ def _write_json_schema(node: tree.JsonSchema, subject: _Subject, inverted: bool)
 
 _OBJECT: Final = 3
 
-_Writer: TypeAlias = Callable[[Any, _Subject, bool], Document]
+type _Writer = Callable[[Any, _Subject, bool], Document]
 _WRITERS: Final[dict[type, _Writer]] = {
     tree.Always: _write_always,
     tree.And: _write_and,

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.scheduling.pausing import CHUNK, chunks
 from psdb_query.geo.sphere import TOLERANCE, Vector
 
-Bounds: TypeAlias = tuple[float, float, float, float, float, float]
+type Bounds = tuple[float, float, float, float, float, float]
 """The minimum `x`, `y` and `z`, followed by the maximum `x`, `y` and `z`."""
 
 EVERYWHERE: Final[Bounds] = (-2.0, -2.0, -2.0, 2.0, 2.0, 2.0)

@@ -14,7 +14,7 @@ never underestimates.
 from __future__ import annotations
 
 import math
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_query.geo import sphere
 from psdb_query.geo.sphere import Vector
@@ -22,7 +22,7 @@ from psdb_query.geo.sphere import Vector
 LEVEL_MAX: Final = 30
 """The level of leaf cells, which are about one centimeter wide."""
 
-Cell: TypeAlias = tuple[int, int, int, int]
+type Cell = tuple[int, int, int, int]
 """Face, level, and the two coordinates within the face, each less than `2 ** level`."""
 
 ROOTS: Final[tuple[Cell, ...]] = tuple((face, 0, 0, 0) for face in range(6))

@@ -12,7 +12,7 @@ import math
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice, pairwise
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct, field
 
@@ -35,10 +35,10 @@ _SLACK: Final = 1e-8
 INSIDE: Final = object()
 """Marks a cell that lies entirely inside the shape."""
 
-ClippedShape: TypeAlias = Any
+type ClippedShape = Any
 """The part of a shape that may touch a cell: None, `INSIDE`, or a shape-specific value."""
 
-Clip: TypeAlias = Callable[[Vector, float, ClippedShape], ClippedShape]
+type Clip = Callable[[Vector, float, ClippedShape], ClippedShape]
 """Maps a cell's center and radius, and the parent's clipped shape, to the cell's clipped shape."""
 
 

@@ -14,15 +14,15 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise, product
 from operator import add
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.geo.boxes import MARGIN, Bounds, around, overlap
 from psdb_query.geo.sphere import Vector
 
-Arc: TypeAlias = tuple[Vector, Vector]
+type Arc = tuple[Vector, Vector]
 
-_Plane: TypeAlias = tuple[float, float, float, float]
+type _Plane = tuple[float, float, float, float]
 """The unit normal of an arc's great circle, and the distance within which points may touch it."""
 
 _LEAF_EDGES: Final = 8

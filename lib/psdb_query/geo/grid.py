@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -17,9 +17,9 @@ from psdb_query.geo import sphere
 from psdb_query.geo.cells import interleave
 from psdb_query.geo.regions import Box, Cap, Circle, Flat, FlatPolygon
 
-Square: TypeAlias = tuple[int, int, int]
+type Square = tuple[int, int, int]
 """A cell: its level and its two coordinates, each less than `2 ** level`."""
-FlatRegion: TypeAlias = Box | Cap | Circle | FlatPolygon
+type FlatRegion = Box | Cap | Circle | FlatPolygon
 
 ROOT: Final[Square] = (0, 0, 0)
 _OFFSET: Final = 1 << 63

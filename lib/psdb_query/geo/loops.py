@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 from itertools import chain, pairwise
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.scheduling.pausing import paced
 from psdb_query.geo import boxes, sphere
@@ -19,7 +19,7 @@ from psdb_query.geo.boxes import Bounds, BoxTree
 from psdb_query.geo.edge_index import Arc, EdgeIndex
 from psdb_query.geo.sphere import TOLERANCE, Vector
 
-_NearEdges: TypeAlias = dict[int, list[Arc]]
+type _NearEdges = dict[int, list[Arc]]
 """The edges of a polygon that may touch a line, by the line's edge number."""
 
 _REFERENCE_OFFSET: Final = 0.01

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -11,7 +10,7 @@ from psdb_query.geo import sphere
 from psdb_query.geo.shapes import Geometry
 from psdb_query.geo.sphere import TOLERANCE, Vector
 
-Flat: TypeAlias = tuple[float, float]
+type Flat = tuple[float, float]
 
 
 class Box(Struct, frozen=True):
@@ -80,7 +79,7 @@ class Cap(Struct, frozen=True):
         return geometry.distance(self.center) <= self.radius + TOLERANCE
 
 
-Region: TypeAlias = Box | Cap | Circle | FlatPolygon | Geometry
+type Region = Box | Cap | Circle | FlatPolygon | Geometry
 
 
 class NearPoint(Struct, frozen=True):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from functools import cached_property
 from itertools import pairwise
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -16,7 +15,7 @@ from psdb_query.geo.edge_index import EdgeIndex
 from psdb_query.geo.loops import Polygon, on_line
 from psdb_query.geo.sphere import TOLERANCE, Vector
 
-_Primitive: TypeAlias = Vector | EdgeIndex | Polygon
+type _Primitive = Vector | EdgeIndex | Polygon
 
 
 class Geometry(Struct, frozen=True, dict=True):

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
-Vector: TypeAlias = tuple[float, float, float]
+type Vector = tuple[float, float, float]
 
 EARTH_RADIUS_METERS: Final = 6_378_100.0
 """The radius that MongoDB uses to convert angles to meters."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 from bson.int64 import Int64
 
@@ -17,7 +17,7 @@ from psdb_query.jsonschema import operands
 from psdb_query.jsonschema.rules import Rule, Schema
 from psdb_query.regex.engine import compile_regex
 
-Parse: TypeAlias = Callable[[Document], Schema]
+type Parse = Callable[[Document], Schema]
 
 
 def _nested(value: Any, keyword: str, name: str, parse: Parse) -> Schema:

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
 from psdb_base.documents.values import MISSING, Document
 from psdb_query.filters.types import NUMBER_CODES, type_code
 
-Check: TypeAlias = Callable[[Any], bool]
-Explain: TypeAlias = Callable[[Any], Document]
+type Check = Callable[[Any], bool]
+type Explain = Callable[[Any], Document]
 
 _APPLICABLE_TYPES: Final[dict[str, tuple[int, ...]]] = {
     **dict.fromkeys(("maximum", "minimum", "multipleOf"), NUMBER_CODES),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.documents.repeated_names import repeated_name
 from psdb_base.documents.values import Document
@@ -15,7 +15,7 @@ from psdb_query.jsonschema.rules import Rule, Schema, applies
 
 __all__ = ["KEYWORDS", "Schema", "parse_schema"]
 
-Compile: TypeAlias = Callable[[Document, str, Parse], "Rule | None"]
+type Compile = Callable[[Document, str, Parse], "Rule | None"]
 
 _DEPTH_MAX: Final = 100
 

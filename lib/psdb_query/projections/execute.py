@@ -11,7 +11,7 @@ As in MongoDB, a projection runs in three steps, which determine the field order
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -23,17 +23,16 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.filters.build import elem_match_position
 from psdb_query.projections import tree
 
-Reshape: TypeAlias = Callable[[Document], Document]
+type Reshape = Callable[[Document], Document]
 """Step 1: keeps and drops the fields of a document."""
-Setter: TypeAlias = Callable[[Document, Document, Env], None]
+type Setter = Callable[[Document, Document, Env], None]
 """Step 2: `(root document, output, env)` sets the computed fields of the output in place."""
-Trim: TypeAlias = Callable[[Document, Document, Env], Document]
+type Trim = Callable[[Document, Document, Env], Document]
 """Step 3: `(root document, output, env)` returns the output with one array trimmed."""
-Locate: TypeAlias = Callable[[Document, Env], "str | None"]
+type Locate = Callable[[Document, Env], "str | None"]
 """Returns the array index at which the filter matched a document."""
-Apply: TypeAlias = Callable[[Document, Env], Document]
+type Apply = Callable[[Document, Env], Document]
 
-Sliced = TypeVar("Sliced", list[Any], range)
 
 _FEW_ELEMENTS: Final = 32
 """So few that `paced` would not count them."""
@@ -263,7 +262,7 @@ def _slice_trim(path: tuple[str, ...], leaf: tree.Slice) -> Trim:
     return lambda _root, out, _env: trim(out, 0)
 
 
-def slice_array(array: Sliced, skip: int | None, limit: int) -> Sliced:
+def slice_array[Sliced: (list[Any], range)](array: Sliced, skip: int | None, limit: int) -> Sliced:
     """Apply the `$slice` projection operator of `find`."""
     if skip is None:
         return array[:limit] if limit >= 0 else array[limit:]

@@ -7,7 +7,7 @@ and the positional operator `$`. The errors and their codes are MongoDB's.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
@@ -39,7 +39,7 @@ _POSITIONAL_IN_MIDDLE: Final = (
     "will be equivalent."
 )
 
-Parts: TypeAlias = tuple[str, ...]
+type Parts = tuple[str, ...]
 
 
 class _Parser(Struct):

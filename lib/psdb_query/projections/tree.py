@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Literal, TypeAlias
+from typing import TYPE_CHECKING, Literal
 
 from msgspec import Struct, field
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from psdb_query.expressions.core import Expr
     from psdb_query.filters.tree import ElemMatchObject, ElemMatchValue
 
-Kind: TypeAlias = Literal["inclusion", "exclusion", "addition"]
+type Kind = Literal["inclusion", "exclusion", "addition"]
 """Fields that the projection does not name are dropped by an inclusion and kept otherwise."""
 
 
@@ -48,7 +48,7 @@ class Positional(Struct, frozen=True):
     """The positional operator `$`: keep the element that matched the filter."""
 
 
-Leaf: TypeAlias = Compute | Drop | ElemMatch | Keep | Positional | Slice
+type Leaf = Compute | Drop | ElemMatch | Keep | Positional | Slice
 
 
 class Fields(Struct):

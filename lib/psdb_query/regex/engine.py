@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import cache, lru_cache, partial
-from typing import Any, Final, Protocol, TypeAlias, cast
+from typing import Any, Final, Protocol, cast
 
 from psdb_base import libraries
 from psdb_base.errors import MongoError
@@ -60,7 +60,7 @@ class Match(Protocol):
     def groups(self) -> tuple[Any, ...]: ...
 
 
-Search: TypeAlias = Callable[[str, int], Match | None]
+type Search = Callable[[str, int], Match | None]
 """Finds the first match in a text at or after an index."""
 
 
@@ -248,7 +248,7 @@ def _compile_quick(pattern: str, options: str) -> tuple[re.Pattern[str], int] | 
         return re.compile(
             translate(pattern, options).replace(WORD_BOUNDARY, r"(?a:\b)"), flags
         ), longest
-    except (re.error, RecursionError):
+    except re.error, RecursionError:
         return None
 
 
@@ -280,7 +280,7 @@ def _compile_limited(pattern: str, options: str) -> Callable[[str, int], Match |
         )
     except libraries.regex.error as error:
         raise _invalid(_pcre_message(error.msg)) from None
-    except (RecursionError, OverflowError, ValueError):
+    except RecursionError, OverflowError, ValueError:
         raise _invalid("regular expression is too complicated") from None
     return _limited(compiled)
 
@@ -313,9 +313,9 @@ def _limited(compiled: Any) -> Callable[[str, int], Match | None]:
                 found = search(text, start, timeout=limit, concurrent=True)
         except TimeoutError:
             raise _execution_error("match limit exceeded: it took too long") from None
-        except (MemoryError, RecursionError):
+        except MemoryError, RecursionError:
             raise _execution_error("match limit exceeded") from None
-        return found
+        return found  # type: ignore[no-any-return]
 
     return find
 

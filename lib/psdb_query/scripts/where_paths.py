@@ -8,13 +8,13 @@ A name that is called may be a method, which can read any field of the object be
 from __future__ import annotations
 
 import re
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.code import Code as JavaScript
 
 from psdb_base.documents.values import MISSING, Document
 
-Selection: TypeAlias = "dict[str, Selection] | None"
+type Selection = dict[str, Selection] | None
 """The names that a script reads from an object, or None if it may read anything."""
 
 _SOURCE_CHARACTERS_MAX: Final = 4096

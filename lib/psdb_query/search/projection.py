@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.encoding.exact_codec import skip_value
 from psdb_base.encoding.raw_fields import FieldSelector
 from psdb_base.scheduling.pausing import pace
 
-Rule: TypeAlias = Callable[[int, bytes], tuple[int, bytes] | None]
+type Rule = Callable[[int, bytes], tuple[int, bytes] | None]
 """Converts the BSON type and the bytes of a value, or returns None to omit the value."""
 
 OBJECT: Final = 0x03

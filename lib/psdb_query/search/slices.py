@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from psdb_base.scheduling.pausing import pace
-
-T = TypeVar("T")
 
 BATCH: Final = 1024
 _ELEMENTS_PER_STEP: Final = 32
@@ -19,7 +17,7 @@ def pace_elements(count: int) -> None:
     pace(20 + count // _ELEMENTS_PER_STEP)
 
 
-def batched(items: Iterable[T], size: int | None = None) -> Iterator[list[T]]:
+def batched[T](items: Iterable[T], size: int | None = None) -> Iterator[list[T]]:
     """Yield consecutive lists of at most `size` items, by default `BATCH`."""
     iterator = iter(items)
     while batch := list(islice(iterator, size or BATCH)):

@@ -7,7 +7,7 @@ The query engine does no I/O itself. The caller of a pipeline supplies an implem
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from bson.objectid import ObjectId
 
@@ -19,9 +19,8 @@ if TYPE_CHECKING:
     from psdb_query.search.model import SearchSource
     from psdb_query.stages.output_targets import MergeKey, MergeTarget, OutTarget
 
-T = TypeVar("T")
 
-Batch: TypeAlias = list[Document]
+type Batch = list[Document]
 """Documents passed between stages. A batch is never empty, and only its creator may modify it.
 
 A `MetaBatch` also carries metadata; see `psdb_query.stages.meta`.
@@ -77,7 +76,7 @@ class PipelinePorts(MergePorts, Protocol):
         """Record progress and yield periodically. Raises on a kill or a timeout."""
         ...
 
-    async def apply(self, work: Callable[[], T]) -> T:
+    async def apply[T](self, work: Callable[[], T]) -> T:
         """Run work that calls JavaScript off the event loop. Used if `Run.scripted` is true."""
         ...
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import AsyncIterator, Iterable
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct, field
 
@@ -22,7 +22,7 @@ from psdb_query.stages.batch_sizes import BATCH_BYTES
 from psdb_query.stages.model import Run
 from psdb_query.stages.ports import SpillFile
 
-Record: TypeAlias = tuple[bytes, Document]
+type Record = tuple[bytes, Document]
 
 _CHUNK_BYTES: Final = 32 * 1024
 """The least size of a chunk."""

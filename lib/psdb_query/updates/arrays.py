@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents import order
 from psdb_base.documents.diff import Appended, Rewritten
@@ -27,8 +27,8 @@ from psdb_query.updates.context import ParseContext
 from psdb_query.updates.nodes import Leaf, Path
 from psdb_query.updates.state import HAS_VALIDATOR, UpdateState, dotted
 
-Sorter: TypeAlias = Callable[[list[Any]], list[Any]]
-Test: TypeAlias = Callable[[Any, Env], bool]
+type Sorter = Callable[[list[Any]], list[Any]]
+type Test = Callable[[Any, Env], bool]
 _SORTED: Final = Rewritten(lambda _old: True)
 """A sorted array is logged even if its order is unchanged."""
 

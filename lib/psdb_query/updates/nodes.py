@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from itertools import compress, repeat
 from operator import itemgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents.diff import (
     POSITION,
@@ -32,8 +32,8 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 from psdb_query.updates.state import REMOVED, UpdateState, dotted, element_text
 
-Path: TypeAlias = tuple[str, ...]
-ElementTest: TypeAlias = Callable[[Any, Env], bool]
+type Path = tuple[str, ...]
+type ElementTest = Callable[[Any, Env], bool]
 
 PADDING_MAX: Final = 1_500_000
 """The maximum number of nulls with which an update may pad an array to reach an index."""
@@ -272,7 +272,7 @@ class ArrayNode:
         )
 
 
-Node: TypeAlias = Leaf | ObjectNode | ArrayNode
+type Node = Leaf | ObjectNode | ArrayNode
 
 
 def in_order(children: dict[str, Node]) -> tuple[tuple[str, Node], ...]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 _LEAVES_MAX: Final = 64
 
-Stage: TypeAlias = Callable[[Document, Env], Document]
-MakeStage: TypeAlias = Callable[[Any, CompileContext], "Stage | Projection"]
+type Stage = Callable[[Document, Env], Document]
+type MakeStage = Callable[[Any, CompileContext], "Stage | Projection"]
 
 
 def compile_stages(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_query.context import CompileContext
@@ -16,7 +16,7 @@ _OPERATORS: Final = frozenset(name for name, row in MODIFIERS.items() if not row
 """The operators that have one leaf for each field."""
 _FIELDS_MAX: Final = 128
 
-_Layout: TypeAlias = "int | tuple[bool, tuple[tuple[str, _Layout], ...], _Layout | None]"
+type _Layout = int | tuple[bool, tuple[tuple[str, _Layout], ...], _Layout | None]
 """A leaf's number, or a node's kind (whether it is an `ArrayNode`), children and `$` child."""
 
 

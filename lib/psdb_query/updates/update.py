@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from bson.objectid import ObjectId
 
@@ -24,7 +24,7 @@ from psdb_query.updates.parse import parse_array_filters, parse_operators
 from psdb_query.updates.pipeline import compile_stages
 from psdb_query.updates.state import UpdateState, element_text, immutable_id
 
-Kind: TypeAlias = Literal["operators", "pipeline", "replacement"]
+type Kind = Literal["operators", "pipeline", "replacement"]
 
 _COPIES_MAX: Final = 8
 """So many copies of an operand stay below `EXPANDED_BYTES_MAX`."""

@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from itertools import islice, repeat
 from operator import le, lt
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
@@ -45,7 +45,7 @@ _UNIT_MS: Final = {
     "week": 7 * MS_DAY,
 }
 
-Window: TypeAlias = tuple[int, int] | None
+type Window = tuple[int, int] | None
 """A half-open range of positions, or None for an empty window."""
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable, Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct, field
 
@@ -50,7 +50,7 @@ class Partition(Struct):
         return bounds.windows(self.count, self.sort_values)
 
 
-Compute: TypeAlias = Callable[[list[Any], Partition], Iterator[Any]]
+type Compute = Callable[[list[Any], Partition], Iterator[Any]]
 """`(argument values, partition) -> one result per document`. MISSING sets no field."""
 
 

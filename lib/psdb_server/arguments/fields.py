@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
@@ -218,10 +218,10 @@ def _collection(value: Any, _path: str) -> str:
     raise MongoError(Code.INVALID_NAMESPACE, f"collection name has invalid type {type_name(value)}")
 
 
-Check: TypeAlias = Callable[[Any, str], Any]
+type Check = Callable[[Any, str], Any]
 """A validator: receives a value and its field path, and returns the parsed value or raises."""
 
-_Row: TypeAlias = tuple[str, type | None, Check, bool, str]
+type _Row = tuple[str, type | None, Check, bool, str]
 """A field's name, pass-through type, validator, whether null is a value, and path."""
 _SHAPES_MAX: Final = 64
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
@@ -168,7 +168,7 @@ def _routed(body: Document) -> RoutingMetadata:
     )
 
 
-_Parser: TypeAlias = Callable[[Generic, Any, Command], None]
+type _Parser = Callable[[Generic, Any, Command], None]
 
 
 def _lsid(generic: Generic, value: Any, _command: Command) -> None:

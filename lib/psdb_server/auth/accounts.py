@@ -7,7 +7,7 @@ grants its own privileges and, transitively, those of the roles it inherits.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol
 
 from msgspec import Struct
 
@@ -37,7 +37,7 @@ class Name(NamedTuple):
         return f"{self.name}@{self.db}"
 
 
-RoleFinder: TypeAlias = Callable[[Name], Document | None]
+type RoleFinder = Callable[[Name], Document | None]
 """Returns the document of a user-defined role, or None."""
 
 

@@ -49,7 +49,7 @@ def parse(host: str, secrets: Callable[[int], bytes]) -> tuple[str, Handshake]:
         if "user" in login:
             try:
                 yield from _log_in(login, b64encode(scram.new_nonce(secrets)))
-            except (KeyError, ValueError):
+            except KeyError, ValueError:
                 raise scram.failed() from None
         return hello
 

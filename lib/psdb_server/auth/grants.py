@@ -127,5 +127,5 @@ def read_audit_field(audit: Any) -> Grants:
         roles = [Name(row["db"], row["role"]) for row in audit["$impersonatedRoles"]]
         required = [((db, name), action) for db, name, action in audit["$grants"]]
         return Grants(Name(user["db"], user["user"]), roles, required)
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         raise MongoError(Code.BAD_VALUE, f"Malformed {AUDIT_FIELD} field") from None

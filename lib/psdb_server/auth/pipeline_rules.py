@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_query.stages.namespaces import StageUse, stage_uses
 from psdb_query.stages.table import STAGES
@@ -14,7 +14,7 @@ from psdb_server.auth.rules import Check
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
 
-_StageRule: TypeAlias = Callable[["Request", Check, Resource, Any], None]
+type _StageRule = Callable[["Request", Check, Resource, Any], None]
 """Takes the namespace that a stage runs on, and the stage's specification."""
 
 

@@ -8,14 +8,14 @@ privilege must name those, so that reading all databases does not expose credent
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_server.arguments import namespaces
 
-Resource: TypeAlias = tuple[str, str]
-Privilege: TypeAlias = tuple[Resource, str]
+type Resource = tuple[str, str]
+type Privilege = tuple[Resource, str]
 """One action on one resource."""
-Privileges: TypeAlias = dict[Resource, frozenset[str]]
+type Privileges = dict[Resource, frozenset[str]]
 """The permitted actions by resource pattern."""
 
 # The patterns that are not namespaces begin with a character that no database name can contain.

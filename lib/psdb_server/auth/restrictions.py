@@ -34,7 +34,7 @@ def check_restrictions(rows: list[Any] | None) -> list[Document]:
 def _network(text: Any) -> Any:
     try:
         return ip_network(text, strict=False)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise MongoError(Code.BAD_VALUE, "Invalid IP address in CIDR string") from None
 
 

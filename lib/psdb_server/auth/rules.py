@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from importlib import import_module
-from typing import Any, Final, NoReturn, Protocol, TypeAlias
+from typing import Any, Final, NoReturn, Protocol
 
 from msgspec import Struct
 
@@ -54,7 +54,7 @@ class Check:
         raise not_authorized(self._request)
 
 
-Requires: TypeAlias = Callable[[Any, Check], None]
+type Requires = Callable[[Any, Check], None]
 
 
 class Rule(Struct, frozen=True):

@@ -17,14 +17,14 @@ import hmac
 from collections.abc import Callable
 from functools import lru_cache
 from hashlib import blake2b, sha256
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_world.hybrid_clock import timestamp_to_int
 from psdb_world.ports import World
 
-Proof: TypeAlias = tuple[bytes, int]
+type Proof = tuple[bytes, int]
 """The signature of a cluster time: a keyed hash and the id of its key."""
 _HASH_BYTES: Final = 20
 NO_PROOF: Final = bytes(_HASH_BYTES), 0

@@ -11,7 +11,7 @@ from __future__ import annotations
 import typing
 from collections.abc import AsyncIterator, Callable, Coroutine
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from psdb_world.log import Logger
 
 NodeT_co = TypeVar("NodeT_co", bound=NodeBase, covariant=True, default=NodeBase)
-T = TypeVar("T")
 
 
 class RawReply(Struct):
@@ -63,7 +62,7 @@ class StreamReply(Struct):
     documents: AsyncIterator[Document]
 
 
-Reply: TypeAlias = Document | RawReply | StreamReply
+type Reply = Document | RawReply | StreamReply
 
 
 class Request(Struct, typing.Generic[NodeT_co]):
@@ -94,7 +93,7 @@ class Request(Struct, typing.Generic[NodeT_co]):
     received: Document | None = None
 
     @pausable
-    def once(self, parser: Callable[[Self], T]) -> T:
+    def once[T](self, parser: Callable[[Self], T]) -> T:
         """Return the result of a parser of nested arguments, which runs at most once.
 
         Authorization and the handler both call this, so that they see the same values.
@@ -127,7 +126,7 @@ class Request(Struct, typing.Generic[NodeT_co]):
         return self.node.log.bind(ctx=self.connection.context)
 
 
-Handler: TypeAlias = Callable[[Any], Coroutine[Any, Any, Any]]
+type Handler = Callable[[Any], Coroutine[Any, Any, Any]]
 
 
 class Command(Declaration, frozen=True, kw_only=True, dict=True):

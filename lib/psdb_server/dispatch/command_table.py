@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from importlib import import_module
-from typing import TypeAlias
 
 from psdb_server.declarations.model import Role
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.command import Command, bind
 
-Part: TypeAlias = Callable[[], Iterable[Command]]
+type Part = Callable[[], Iterable[Command]]
 """Imports some command modules and returns their commands."""
 
 

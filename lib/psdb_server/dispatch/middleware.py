@@ -25,7 +25,7 @@ only for the steps that apply to it.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 
@@ -36,9 +36,9 @@ from psdb_server.dispatch.command import Command, Request
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.locales import check_locales, may_name_locale
 
-AdmissionCheck: TypeAlias = Callable[[Request], Awaitable[None] | None]
+type AdmissionCheck = Callable[[Request], Awaitable[None] | None]
 """Returns None to admit a request at once, or an awaitable to wait for. Raises to reject it."""
-Run: TypeAlias = Callable[[Request], Coroutine[Any, Any, Any]]
+type Run = Callable[[Request], Coroutine[Any, Any, Any]]
 
 
 def all_commands(_command: Command) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
@@ -14,10 +14,8 @@ from psdb_server.dispatch.aliases import canonical
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
 
-RequestT = TypeVar("RequestT", bound="Request[Any]")
 
-
-def nested_request(outer: RequestT, db: str, body: Document) -> RequestT:
+def nested_request[RequestT: "Request[Any]"](outer: RequestT, db: str, body: Document) -> RequestT:
     """Parse a command that runs within the operation of `outer`."""
     name = next(iter(body), "")
     command = outer.node.parser.find_command(name)
@@ -35,7 +33,7 @@ def nested_request(outer: RequestT, db: str, body: Document) -> RequestT:
     )
 
 
-def explained_request(request: RequestT) -> RequestT:
+def explained_request[RequestT: "Request[Any]"](request: RequestT) -> RequestT:
     """Parse the command wrapped by `explain`."""
     body = request.target
     if body.get("$db", request.db) != request.db:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
@@ -48,10 +48,6 @@ if TYPE_CHECKING:
     from psdb_wire.connection import Connection
     from psdb_world.ports import Clock
 
-SnapshotT = TypeVar("SnapshotT", default=Any)
-TransactionT = TypeVar("TransactionT", default=Any)
-ExecutionT = TypeVar("ExecutionT", bound=Execution, default=Any)
-T = TypeVar("T")
 
 _CHECK_SECONDS: Final = 0.1
 GRACE_SECONDS: Final = 0.15
@@ -94,7 +90,7 @@ STEPS_MAX: Final = 2_000_000
 _NO_COMMAND: Final[Document] = {}
 
 
-class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
+class Operation[SnapshotT = Any, TransactionT = Any, ExecutionT: Execution = Any]:
     """One running command.
 
     The type parameters are classes of higher layers. Each server role defines an alias for them.
@@ -340,7 +336,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             self._steps = 0
             self.check()
 
-    async def watch(self, done: asyncio.Future[T]) -> T:
+    async def watch[T](self, done: asyncio.Future[T]) -> T:
         """Wait for a future, periodically calling `check`. An interruption does not cancel it."""
         try:
             while True:
@@ -359,7 +355,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
                 done.add_done_callback(retrieve_error)
             del done  # avoid a reference cycle through the exception's traceback
 
-    async def wait(self, work: Awaitable[T]) -> T:
+    async def wait[T](self, work: Awaitable[T]) -> T:
         """Await `work` in a task of its own, which is canceled if the operation is interrupted."""
         task = asyncio.ensure_future(work)
         try:
@@ -372,7 +368,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         finally:
             del task  # avoid a reference cycle through the exception's traceback
 
-    async def idle(self, waiting: Awaitable[T]) -> T:
+    async def idle[T](self, waiting: Awaitable[T]) -> T:
         """Wait for new data on behalf of an `awaitData` cursor."""
         started = self._clock.monotonic()
         try:

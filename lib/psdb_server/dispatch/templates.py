@@ -19,7 +19,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 
@@ -113,9 +113,9 @@ _TEMPLATES_PER_TARGET: Final = 16
 LEARN_EVERY: Final = 7
 """One in this many unmatched requests creates a template, which costs about what a hit saves."""
 
-Answer: TypeAlias = bytes | Awaitable[bytes | None] | None
+type Answer = bytes | Awaitable[bytes | None] | None
 """The result of a fast path. None means that it declined the request and did nothing."""
-FastPath: TypeAlias = Callable[["RequestTemplate", Connection], Answer]
+type FastPath = Callable[["RequestTemplate", Connection], Answer]
 
 
 class RequestTemplate:
@@ -518,7 +518,7 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
                     template.send = send
                     if (reply := fast_path(template, connection)) is not None:
                         node.optimizations.count("fastPath")
-                        return reply
+                        return reply  # type: ignore[no-any-return]
             connection.template_misses -= 1  # `handle` counts it, but it needs no new template
             break
     return None

@@ -24,7 +24,7 @@ import re
 from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 import orjson
 from bson.code import Code as JavaScript
@@ -40,9 +40,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_world.futures import retrieve_error, shield
 from psdb_world.ports import ScriptHost, ScriptSlot
 
-T = TypeVar("T")
-Item = TypeVar("Item")
-_Call: TypeAlias = tuple[str, str, bytes]
+type _Call = tuple[str, str, bytes]
 """The kind of a call, the function's source, and `this` and the arguments as JSON."""
 
 CALL_SECONDS: Final = 60.0
@@ -130,7 +128,7 @@ class Scripts:
 
         return fold
 
-    def each(self, evaluate: Callable[[Item], T], items: Sequence[Item]) -> list[T]:
+    def each[Item, T](self, evaluate: Callable[[Item], T], items: Sequence[Item]) -> list[T]:
         """Return `list(map(evaluate, items))`, with few requests to the script process.
 
         An evaluation is abandoned at its first call without an answer, and is repeated when the
@@ -147,7 +145,9 @@ class Scripts:
                 self._replayed, self._defers = [], False
         return list(map(evaluate, items))  # after an error, this raises that of the first item
 
-    def _each_in_rounds(self, evaluate: Callable[[Item], T], items: Sequence[Item]) -> list[T]:
+    def _each_in_rounds[Item, T](
+        self, evaluate: Callable[[Item], T], items: Sequence[Item]
+    ) -> list[T]:
         results: list[Any] = [None] * len(items)
         answers: dict[int, list[tuple[_Call, Any]]] = {at: [] for at in range(len(items))}
         rounds = 0
@@ -209,14 +209,14 @@ class Scripts:
     ) -> list[tuple[Any, Any]]:
         """Run a map function over documents and return the emitted pairs."""
         bound = None if scope is None else to_script(scope)
-        invocations = [[to_script(document), []] for document in documents]
+        invocations: list[list[Any]] = [[to_script(document), []] for document in documents]
         return [
             (from_script(key), from_script(value))
             for emitted in self._call("map", source, invocations, bound)
             for key, value in emitted
         ]
 
-    async def run(self, op: Operation, work: Callable[[], T]) -> T:
+    async def run[T](self, op: Operation, work: Callable[[], T]) -> T:
         """Run an evaluation on a worker thread. Raises the errors of `Operation.check`."""
         host = self._open()
         slot = await host.acquire()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -23,7 +23,7 @@ from psdb_server.sessions.transactions import ENDING
 from psdb_wire.connection import Connection, Stream
 from psdb_wire.frames import BODY_AT, Message, append_fields
 
-Answer: TypeAlias = Callable[[Connection, Message, Document], Awaitable[bytes | Stream | None]]
+type Answer = Callable[[Connection, Message, Document], Awaitable[bytes | Stream | None]]
 """Runs a decoded command and returns its reply."""
 _NEVER_FAIL: Final = frozenset({"configureFailPoint"})
 

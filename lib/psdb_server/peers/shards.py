@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from bson.objectid import ObjectId
 
@@ -36,7 +36,7 @@ PROBE_AFTER_SECONDS: Final = 2.0
 CONFIG_IN_PROCESS: Final = "config/in-process:0"
 """The `host` of a config server in the router's own process."""
 
-RunCommand: TypeAlias = Callable[[str, Document], Awaitable[Document]]
+type RunCommand = Callable[[str, Document], Awaitable[Document]]
 """Runs a command on a database of some server, like `Shard.command`."""
 
 

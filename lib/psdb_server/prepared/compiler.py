@@ -8,7 +8,7 @@ of a simple one are parameters. A filter is cached with its constants, once it h
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -33,8 +33,6 @@ from psdb_query.updates.update import PipelineUpdate
 from psdb_server.optimizations import Optimizations
 from psdb_server.prepared.field_lists import has_only_fields
 from psdb_server.prepared.parts import PreparedParts
-
-T = TypeVar("T")
 
 _SHARED_STAGES: Final = frozenset(
     (
@@ -65,7 +63,7 @@ class Compiler:
         self.context = replace(context, constants=None) if context.constants else context
         self._optimizations = optimizations
         self._cache = cache if optimizations.allows("preparedStatements") else None
-        self._settings = (
+        self._settings: tuple[Any, ...] = (
             context.collation,
             frozenset(context.variables),
             context.api_strict,
@@ -96,7 +94,7 @@ class Compiler:
         return found
 
     @pausable
-    def _part(self, kind: Any, spec: Any, build: Callable[[], T], *, has_constants: bool) -> T:
+    def _part[T](self, kind: Any, spec: Any, build: Callable[[], T], *, has_constants: bool) -> T:
         """Return the part that was built from the same BSON, or build it."""
         cache = self._cache_for(spec)
         if cache is None or len(source := bson_codec.encode({"": spec})) >= LARGE_BYTES:

@@ -45,7 +45,7 @@ async def read_lines(space: FileSpace, data: DataFile, start: int, end: int) -> 
     path, offset = f"{space.dbpath}/{data.path}", max(0, start - 1)
     try:
         texts = await space.disk.submit(THREAD, partial(_read, space.disk, path, offset, end))
-    except (OSError, StorageDamagedError):
+    except OSError, StorageDamagedError:
         texts = []
     whole = texts[1:] if start else texts
     checksums = valid_checksums(whole) if whole else []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import sys
 from collections.abc import Sequence
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from msgspec import Struct
 
@@ -22,7 +22,7 @@ class Into(enum.Enum):
     LENGTHS = enum.auto()
 
 
-Path: TypeAlias = tuple[str | Into, ...]
+type Path = tuple[str | Into, ...]
 """The identity of a column. Unlike in a query, entering an array is explicit."""
 
 

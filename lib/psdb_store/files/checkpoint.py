@@ -25,7 +25,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from itertools import accumulate, compress, islice
 from operator import not_
-from typing import Any, TypeAlias
+from typing import Any
 
 from bson.timestamp import Timestamp
 from msgspec import Struct
@@ -65,7 +65,7 @@ from psdb_store.startup import Recovered
 from psdb_store.state_machine import StateMachine
 from psdb_world.log import Logger
 
-Unsaved: TypeAlias = dict[int, Record | bytes | None]
+type Unsaved = dict[int, Record | bytes | None]
 
 
 class _CapturedCollection(Struct):

@@ -60,7 +60,8 @@ async def forget_set(engine: Engine) -> Engine:
     writer.append_noop()
     await engine.checkpoint()
     await engine.member.change_id(engine.world.random.uuid().hex())
-    manifest = read_manifest(engine.world.disk, engine.dbpath) | {"membership": None, "terms": []}
+    manifest = read_manifest(engine.world.disk, engine.dbpath)
+    manifest |= {"membership": None, "terms": []}
     del manifest["membershipIndex"]
     engine = await reopen(engine, partial(switch_manifest, engine, manifest))
     await engine.member.clear_marks()

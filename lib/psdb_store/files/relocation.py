@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import posixpath
 from contextlib import closing, suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_store.files.durable import (
     make_durable_dirs,
@@ -25,7 +25,7 @@ NAME: Final = "moves.json"
 _FORMAT: Final = 1
 _COPY_BYTES: Final = 1024 * 1024
 
-Moves: TypeAlias = list[tuple[str, str]]
+type Moves = list[tuple[str, str]]
 """Sources and targets, relative to the data directory."""
 
 

@@ -174,7 +174,7 @@ class SessionFile:
                 await writer.add(line, 1)
                 await yield_point(1)
             await writer.finish()
-        except (OSError, MongoError):
+        except OSError, MongoError:
             await writer.abandon()
             raise
         if writer.is_new or self._reader is None:

@@ -21,7 +21,7 @@ import asyncio
 import posixpath
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing, suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -51,8 +51,6 @@ from psdb_store.log.journal import THREAD as JOURNAL_THREAD
 from psdb_store.log.recovery import NEW_SUFFIX
 from psdb_store.log.segments import Position, first_segment, header_line
 from psdb_world.ports import DiskFile
-
-T = TypeVar("T")
 
 THREAD: Final = "snapshot"
 WITH_LOG: Final = "log"
@@ -335,7 +333,7 @@ async def reopen(old: Engine, replace_files: Callable[[], None]) -> Engine:
     )
 
 
-async def _given_space(attempt: Callable[[], Awaitable[T]]) -> T:
+async def _given_space[T](attempt: Callable[[], Awaitable[T]]) -> T:
     """Repeat a step for as long as the disk is full, because there is no engine to return to."""
     while True:
         try:

@@ -17,7 +17,7 @@ from functools import partial
 from heapq import merge
 from itertools import chain, groupby, islice
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import msgpack
 
@@ -33,7 +33,7 @@ _RUNS_BYTES_MAX: Final = 8 * 1024 * 1024
 _SPILLED_LEAVES: Final = 16
 _encode: Final = msgpack.Encoder().encode
 _decode: Final = msgpack.Decoder(list[bytes]).decode
-_Page: TypeAlias = tuple[list[bytes | list[bytes]], list[bytes], bytearray, int]
+type _Page = tuple[list[bytes | list[bytes]], list[bytes], bytearray, int]
 _decode_page: Final = msgpack.Decoder(_Page).decode
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import islice
-from typing import Final, TypeAlias, cast
+from typing import Final, cast
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode_all, decode_all_plain
@@ -47,7 +47,7 @@ _SCAN_SHARE: Final = 0.7
 _VECTORIZED_MIN: Final = 64
 _EXCERPT_DIVISOR: Final = 24
 """A large collection is scanned in larger pieces, because only the indexed fields are decoded."""
-Progress: TypeAlias = Callable[[int, int], None] | None
+type Progress = Callable[[int, int], None] | None
 """Called with (records done, total). An exception that it raises aborts the build."""
 
 

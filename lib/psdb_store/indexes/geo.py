@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from itertools import product
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.int64 import Int64
 
@@ -34,7 +34,7 @@ declare_pure(__name__)
 STORED_CELLS_MAX: Final = 8
 """Maximum number of cells in the covering of a stored shape other than a point."""
 
-Cells: TypeAlias = Callable[[Any, Document], list[int]]
+type Cells = Callable[[Any, Document], list[int]]
 """Maps (value at the indexed path, document) to cell ids."""
 
 _NO_GEO_KEYS: Final = 16755

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import repeat
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents.order import Collation, descending, key
 from psdb_base.documents.paths import array_index
@@ -24,10 +24,10 @@ from psdb_base.sharding.shard_hash import hashed_key
 
 declare_pure(__name__)
 
-MultikeyPaths: TypeAlias = tuple[int, ...]
+type MultikeyPaths = tuple[int, ...]
 """One bit mask per indexed field: bit n is set if component n of its path is an array."""
 
-KeyMaker: TypeAlias = Callable[[Document], tuple[list[bytes], MultikeyPaths | None]]
+type KeyMaker = Callable[[Document], tuple[list[bytes], MultikeyPaths | None]]
 """Maps a document to its distinct keys, and its multikey paths if it has any."""
 
 NULL_KEY: Final = key(None)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from heapq import merge
 from itertools import chain, filterfalse, islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_store.indexes.btree import BTree
 from psdb_store.pages.tree import PagedTree
@@ -99,4 +99,4 @@ class MergingTree:
         return entries
 
 
-Tree: TypeAlias = BTree | PagedTree | MergingTree
+type Tree = BTree | PagedTree | MergingTree

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents import diff as differences
 from psdb_base.documents.repeated_names import collapsed
@@ -23,7 +23,7 @@ from psdb_store.records.record import Record, pieces_of
 from psdb_store.records.rows import Rows, deletes, inserts
 from psdb_store.records.stubs import IntermediateVersions
 
-Effects: TypeAlias = list[dict[str, Any]]
+type Effects = list[dict[str, Any]]
 """Log effects as parsed JSON."""
 _OP_AND_UUID: Final = itemgetter("op", "ui")
 

@@ -10,7 +10,7 @@ from array import array
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterator, Sequence
 from itertools import compress, islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_store.files.derived import DerivedFileError
 from psdb_store.pages.store import Page, PageStore
@@ -18,7 +18,7 @@ from psdb_store.pages.store import Page, PageStore
 PAGE_RECORDS: Final = 1024
 _PAGE_OVERHEAD_BYTES: Final = 256
 
-DirectoryRebuilder: TypeAlias = Callable[[DerivedFileError], Iterator[tuple[list[int], list[int]]]]
+type DirectoryRebuilder = Callable[[DerivedFileError], Iterator[tuple[list[int], list[int]]]]
 """Yields the record ids and the entries of the file's lines, after the given error."""
 
 
@@ -66,7 +66,7 @@ class Directory:
         entries: array[int]
         if self.store is None:
             entries = self.pages[number].content
-            return entries
+            return entries  # type: ignore[no-any-return]
         try:
             entries = self.store.content(self.pages[number], _unpack)
         except DerivedFileError as error:
@@ -74,7 +74,7 @@ class Directory:
                 raise
             self._rebuild(self.store, self.source(error), number)
             entries = self.pages[number].content
-        return entries
+        return entries  # type: ignore[no-any-return]
 
     def _entries_or_zeros(self, number: int) -> array[int]:
         return self._entries(number) if number in self.pages else _empty()[0]

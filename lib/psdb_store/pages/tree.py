@@ -19,7 +19,7 @@ from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, compress, filterfalse, repeat
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -39,7 +39,7 @@ _CHANGES_AHEAD_MAX: Final = 2
 _LENGTH: Final = struct.Struct("<h")
 """Precedes the entry of a pending change. It is negative for a removal."""
 
-TreeRebuilder: TypeAlias = Callable[[DerivedFileError], Iterable[list[bytes]]]
+type TreeRebuilder = Callable[[DerivedFileError], Iterable[list[bytes]]]
 """Computes a tree's entries from the documents, in batches, after the given error."""
 
 

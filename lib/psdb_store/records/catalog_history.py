@@ -7,7 +7,7 @@ of the MVCC history. Otherwise a read of it fails with SnapshotUnavailable (246)
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
@@ -17,7 +17,6 @@ from psdb_store.records.collection import Collection
 if TYPE_CHECKING:
     from psdb_store.records.mvcc import MvccStore
 
-K = TypeVar("K")
 _TENURES_MAX: Final = 1000
 
 
@@ -107,7 +106,7 @@ class CatalogHistory:
         return None
 
 
-def _remove_oldest(index: dict[K, deque[_Tenure]], key: K) -> bool:
+def _remove_oldest[K](index: dict[K, deque[_Tenure]], key: K) -> bool:
     """Remove the first tenure under a key, and return whether it was the only one."""
     index[key].popleft()
     if index[key]:

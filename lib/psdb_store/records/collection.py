@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequen
 from contextlib import contextmanager
 from functools import cached_property
 from itertools import chain, islice, repeat
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 import orjson
 from bson.binary import Binary
@@ -61,7 +61,7 @@ _ORDINARY_OPTIONS: Final = frozenset(
     }
 )
 
-Observer: TypeAlias = Callable[[int, Record | None], None]
+type Observer = Callable[[int, Record | None], None]
 """Receives the id and the new version of each changed record; None marks a deletion."""
 
 

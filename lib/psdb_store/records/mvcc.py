@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
 from math import inf
-from typing import Final, TypeAlias
+from typing import Final
 
 from bson.timestamp import Timestamp
 from msgspec import Struct, field
@@ -37,7 +37,7 @@ from psdb_store.records.record import DOCUMENT_CACHE, Record
 from psdb_store.records.sessions import SessionRecord, SessionTable
 from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
-Applied: TypeAlias = tuple[Collection, Record | None, Record | None]
+type Applied = tuple[Collection, Record | None, Record | None]
 """An applied effect: (collection, new version or None if deleted, old version or None if new)."""
 COLLECT_VERSIONS: Final = 2048
 """The most superseded versions that one call of `MvccStore.collect` discards."""

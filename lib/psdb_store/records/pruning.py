@@ -11,7 +11,7 @@ versions until the end, when `kept` replaces them, and nothing may be removed fr
 from __future__ import annotations
 
 from bisect import bisect_left
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.scheduling.pausing import BYTES_PER_STEP
 from psdb_store.records.collection import Collection
@@ -19,7 +19,7 @@ from psdb_store.records.past_entries import removed_entries
 from psdb_store.records.record import DOCUMENT_CACHE, Record
 from psdb_store.records.stubs import stub_of
 
-Superseded: TypeAlias = tuple[int, int, int, Collection | None, Record | None, Record]
+type Superseded = tuple[int, int, int, Collection | None, Record | None, Record]
 """A committed effect: (log index, cluster time, wall time, collection, new, old version).
 
 The collection is None after `MvccStore.release`.

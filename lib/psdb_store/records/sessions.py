@@ -10,7 +10,7 @@ from collections.abc import Callable
 from itertools import compress, repeat
 from math import inf
 from operator import is_, sub
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
@@ -25,7 +25,7 @@ _LINES_MAX: Final = 256
 _LINE_RESULT_BYTES_MAX: Final = 64
 
 
-Run: TypeAlias = tuple[int, int, bytes]
+type Run = tuple[int, int, bytes]
 """Consecutive statements with the same result: (first id, last id, result as BSON)."""
 
 

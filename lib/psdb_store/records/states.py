@@ -15,7 +15,6 @@ concerns or transactions. There are four kinds:
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeAlias
 
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
@@ -120,7 +119,7 @@ class Committed(Snapshot):
         return super().index_scan(index, low, high, after=after, limit=limit, reverse=reverse)
 
 
-State: TypeAlias = Collection | Snapshot
+type State = Collection | Snapshot
 """The input of a query plan."""
 
 

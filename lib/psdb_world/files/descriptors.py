@@ -19,12 +19,10 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from psdb_base.limits import CONNECTIONS_MAX
 from psdb_world.platforms import system
-
-T = TypeVar("T")
 
 SPARE_DESCRIPTORS: Final = 32
 CLIENTS_SHARE: Final = 0.8
@@ -83,7 +81,7 @@ class Reserve:
         finally:
             self.fill()
 
-    def _with_descriptor(self, call: Callable[[], T]) -> T:
+    def _with_descriptor[T](self, call: Callable[[], T]) -> T:
         end = time.monotonic() + _WAIT_SECONDS_MAX
         while True:
             try:

@@ -29,7 +29,7 @@ class FileIdentity:
             if self._descriptor >= 0:
                 # An inode number can change: on FAT, an empty file has a placeholder.
                 self._status = os.fstat(self._descriptor)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
         return os.path.samestat(self._status, named)
 
@@ -86,7 +86,7 @@ def share_lock(path: str) -> Callable[[], None]:
     """
     try:
         descriptor = system.open_file(path, os.O_RDONLY | system.NO_FOLLOW, 0o600)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return lambda: None
     try:
         system.lock_file(descriptor, shared=True)

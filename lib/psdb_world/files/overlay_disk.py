@@ -23,15 +23,13 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial, wraps
 from pathlib import Path
-from typing import Any, Final, Literal, TypeAlias, TypeVar, cast
+from typing import Any, Final, Literal, cast
 
 from psdb_world.files.file_lock import share_lock
 from psdb_world.files.read_set import ReadSet
 from psdb_world.platforms import system
 from psdb_world.ports import Disk, DiskFile
 from psdb_world.real import RealDisk
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 _MEMORY_BYTES: Final = 256 * 1024
 """A tail up to this size needs no temporary file, whose disk may be the one that is full."""
@@ -79,7 +77,7 @@ class _Inode:
         self.is_transient = real is None
 
 
-_Entry: TypeAlias = _Inode | Literal["directory"] | None
+type _Entry = _Inode | Literal["directory"] | None
 
 
 class _File:
@@ -141,7 +139,7 @@ class _File:
             file.close()
 
 
-def _until_commit(method: F) -> F:
+def _until_commit[F: Callable[..., Any]](method: F) -> F:
     """Use a method only while the disk is read-only, and the inherited one afterward."""
 
     @wraps(method)

@@ -5,13 +5,11 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Awaitable, Callable
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from psdb_world.platforms import system
 from psdb_world.ports import DiskFile
 from psdb_world.real import RealDisk, RealFile
-
-T = TypeVar("T")
 
 
 class ReadOnlyDisk(RealDisk):
@@ -30,7 +28,7 @@ class ReadOnlyDisk(RealDisk):
 
     make_dirs = remove = remove_dir = rename = refresh = lock = _refuse
 
-    def submit(self, thread: str, work: Callable[[], T]) -> Awaitable[T]:  # noqa: ARG002
+    def submit[T](self, thread: str, work: Callable[[], T]) -> Awaitable[T]:  # noqa: ARG002
         async def run() -> T:
             self.submitted += 1
             return work()

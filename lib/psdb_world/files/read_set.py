@@ -80,7 +80,7 @@ class _ValidatedFile(RealFile):
 def _version(path: str) -> _Version | None:
     try:
         status = os.lstat(path)
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return None
     if stat.S_ISDIR(status.st_mode):  # only its files matter, and a lock may have to create it
         return None

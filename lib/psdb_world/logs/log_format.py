@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections import deque
 from datetime import UTC, datetime
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from structlog.typing import EventDict
 
@@ -22,7 +22,7 @@ STRING_BYTES_MAX: Final = 10 * 1024
 _COLORS: Final = {"D": "\033[2m", "E": "\033[31m", "F": "\033[31;1m", "W": "\033[33m"}
 _COLOR_OFF: Final = "\033[0m"
 
-Entry: TypeAlias = dict[str, Any]
+type Entry = dict[str, Any]
 """A log line as a dictionary of MongoDB's fields."""
 
 
@@ -58,7 +58,7 @@ def _truncate_strings(attr: EventDict) -> Entry:
 def _to_json(entry: EventDict) -> str:
     try:
         line = _JSON.encode(entry)
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         # A non-string key, a NaN or a cycle must not prevent the line from being logged.
         attr = {str(name): str(value) for name, value in entry["attr"].items()}
         line = _JSON.encode({**entry, "attr": attr})
@@ -73,7 +73,7 @@ def _detail(value: Any) -> str:
         return value
     try:
         return _DETAIL.encode(value)
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return str(value)
 
 

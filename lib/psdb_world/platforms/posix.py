@@ -112,7 +112,7 @@ def raise_open_file_limit() -> None:
         if soft != resource.RLIM_INFINITY and limit > soft:
             try:
                 resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
-            except (ValueError, OSError):
+            except ValueError, OSError:
                 continue
             return
 

@@ -39,7 +39,7 @@ def _limit_process(heap_bytes: int) -> None:
     for name, value in (("RLIMIT_CORE", 0), ("RLIMIT_AS", size), ("RLIMIT_FSIZE", 0)):
         try:
             resource.setrlimit(getattr(resource, name), (value, value))
-        except (AttributeError, OSError, ValueError):
+        except AttributeError, OSError, ValueError:
             continue
 
 
@@ -107,7 +107,7 @@ def _serve(heap_bytes: int) -> None:
 def _serve_until_closed(heap_bytes: int) -> None:
     try:
         _serve(heap_bytes)
-    except (EOFError, BrokenPipeError):
+    except EOFError, BrokenPipeError:
         os._exit(0)
 
 

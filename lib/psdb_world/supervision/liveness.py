@@ -21,7 +21,7 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Generator
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import MongoError
 from psdb_world.network.keepalive import configure_outgoing
@@ -44,8 +44,8 @@ _COMPUTING_SECONDS: Final = 0.1
 
 _READ_BYTES: Final = 65536
 
-Address: TypeAlias = tuple[str, int]
-Exchange: TypeAlias = Generator[bytes, bytes, object]
+type Address = tuple[str, int]
+type Exchange = Generator[bytes, bytes, object]
 
 
 class _Peer:
@@ -89,7 +89,7 @@ class _Peer:
         """Read from the socket; return whether the connection is still open."""
         try:
             data = self._socket.recv(_READ_BYTES)
-        except (ssl.SSLWantReadError, TimeoutError):
+        except ssl.SSLWantReadError, TimeoutError:
             return True  # only TLS protocol data arrived
         if self._exchange is not None:
             self._received += data
@@ -141,7 +141,7 @@ class _StandbyLinks:
                 self._standby.pulse()
                 self._refill(messages)
                 self._open_missing(self._standby, messages)
-        except (ImportError, OSError):  # ImportError: its program was replaced
+        except ImportError, OSError:  # ImportError: its program was replaced
             self.close()
             self._restart_at = time.monotonic() + STALL_SECONDS_MAX
 

@@ -11,7 +11,7 @@ import errno
 import time
 from collections import deque
 from collections.abc import Callable, Generator
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, cast
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -20,7 +20,7 @@ from psdb_world.network.keepalive import SILENT_SECONDS_MAX
 from psdb_world.ports import DiskFile, Listener, Liveness, Network, World
 from psdb_world.real import RealDisk
 
-Address: TypeAlias = tuple[str, int]
+type Address = tuple[str, int]
 
 
 class Faults(Struct):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from bson import DatetimeMS
 
@@ -24,8 +24,6 @@ from psdb.tools.transfer.errors import listing
 from psdb_base.documents.values import Document
 from psdb_query.stages.namespaces import foreign_names
 
-T = TypeVar("T")
-
 _NAMES_MAX: Final = 20
 _LOCKOUT: Final = "You will no longer be able to manage users, or to undo this."
 
@@ -38,7 +36,7 @@ def describe(session: Session, request: Document) -> Document:
     return {"consequences": find(session, request)}
 
 
-def _dependents(subject: T, uses: Mapping[T, set[T]]) -> set[T]:
+def _dependents[T](subject: T, uses: Mapping[T, set[T]]) -> set[T]:
     """Return everything that uses a subject, directly or not."""
     found = {subject}
     while more := {one for one, used in uses.items() if used & found} - found:

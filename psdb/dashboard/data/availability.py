@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import pymongo
 from pymongo import MongoClient
@@ -19,8 +19,6 @@ from psdb.dashboard.errors import describe_failure, is_refusal
 from psdb.dashboard.sessions import connection_status
 from psdb.tools import topology
 from psdb_base.documents.values import Document
-
-T = TypeVar("T")
 
 PART_SECONDS: Final = 3.0
 _THREADS: Final = 16
@@ -35,12 +33,12 @@ def read_part(read: Callable[[], Document]) -> Document:
         return {"gap": describe_failure(error)}
 
 
-def read_parts(read: Callable[[T], Document], items: Iterable[T]) -> list[Document]:
+def read_parts[T](read: Callable[[T], Document], items: Iterable[T]) -> list[Document]:
     with ThreadPoolExecutor(_THREADS) as pool:
         return list(pool.map(lambda item: read_part(lambda: read(item)), items))
 
 
-def read_listing(read: Callable[[bool], Iterable[T]]) -> tuple[list[T], Document]:
+def read_listing[T](read: Callable[[bool], Iterable[T]]) -> tuple[list[T], Document]:
     """Return a whole list or else the user's share of it, and then a `gap` that says so.
 
     `read` takes whether to list only what the user has privileges on. A server does not say

@@ -48,7 +48,7 @@ def databases(session: Session, _request: Document) -> Document:
     found = (
         listing["sizes"] if "sizes" in listing else dict.fromkeys(sorted(known_databases(client)))
     )
-    rows = [
+    rows: list[Document] = [
         {"name": name, "bytes": size, "collections": [], "kinds": []} | part
         for (name, size), part in zip(found.items(), read_parts(collections, found), strict=True)
     ]

@@ -371,7 +371,7 @@ class ClusterMonitor:
             default=None,
         )
         for row in rows:
-            written = row.pop("written", None)
+            written: Any = row.pop("written", None)
             if newest is not None and written is not None and row["role"] != "PRIMARY":
                 is_behind = written < min(newest, self._expected.get(row["address"], written))
                 row["lagSeconds"] = round(newest - written, 1) if is_behind else 0.0

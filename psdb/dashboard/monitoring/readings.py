@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from pymongo.errors import PyMongoError
 
 from psdb.dashboard.errors import describe_failure
 
-T = TypeVar("T")
-
 PENDING: Final = "pending"
 """The gap of a reading that has not been tried yet. The page shows it as loading."""
 
 
-class Reading(Generic[T]):
+class Reading[T]:
     """The latest value from one source. A failure discards it, so that it is never stale.
 
     Attributes:

@@ -144,7 +144,7 @@ def _summary(requests: dict[Entry, list[Entry]]) -> tuple[Document, list[Advice]
     slowest = max(requests, key=lambda entry: entry.row["ms"])
     example = _named(slowest, requests[slowest])
     parts = [part.row for parts in requests.values() for part in parts]
-    row = {name: example.row[name] for name in ("ns", "filter", "sort", "truncated")} | {
+    row: Document = {name: example.row[name] for name in ("ns", "filter", "sort", "truncated")} | {
         "command": example.command,
         "count": _count_runs(requests),
         "totalMs": sum(entry.row["ms"] for entry in requests),

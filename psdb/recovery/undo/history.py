@@ -15,7 +15,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import closing
 from itertools import groupby
 from operator import itemgetter
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import orjson
 from msgspec import Raw, Struct, json
@@ -28,9 +28,9 @@ from psdb_store.log.segments import entry_index
 from psdb_store.log.spans import span_of
 from psdb_store.repair.salvage import Salvage
 
-Wanted: TypeAlias = Mapping[bytes, Container[int] | None]
+type Wanted = Mapping[bytes, Container[int] | None]
 """Record ids by the UUID of their collection. None stands for all records."""
-_Row: TypeAlias = tuple[bytes, int, int, bytes, str, str, bytes, bytes, bytes, bytes]
+type _Row = tuple[bytes, int, int, bytes, str, str, bytes, bytes, bytes, bytes]
 _ABSENT: Final = Raw(b"")
 
 

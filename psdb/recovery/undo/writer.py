@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from pymongo import MongoClient
 from pymongo.client_session import ClientSession
@@ -28,7 +28,6 @@ from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.mongodb_versions import Version
 from psdb_server.declarations.table import DECLARATIONS
 
-T = TypeVar("T")
 _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 _ATTEMPTS_MAX: Final = 5
@@ -36,7 +35,7 @@ _ATTEMPTS_MAX: Final = 5
 _DUPLICATE: Final = "a unique key is in use"
 _WITH_OTHERS: Final = "the transaction cannot be reversed as a whole"
 
-OnResult: TypeAlias = Callable[[Reversal], None]
+type OnResult = Callable[[Reversal], None]
 """Receives the final reversal of each document."""
 
 
@@ -272,7 +271,7 @@ def batches(changes: Iterable[Change]) -> Iterator[list[Change]]:
     return _limited(changes, lambda one: sum(map(len, filter(None, one.versions))))
 
 
-def _limited(
+def _limited[T](
     items: Iterable[T], size_of: Callable[[T], int], count_max: int = _BATCH_DOCUMENTS
 ) -> Iterator[list[T]]:
     """Split items into batches. One that exceeds the size of a batch is alone."""

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import ExitStack, nullcontext
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pymongo.collection import Collection
 
@@ -26,8 +26,6 @@ from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions
 from psdb.tools.transfer.raw_documents import collection_uuid
 from psdb.tools.transfer.sources import collection_name
 from psdb_base.text_files import TextError, read_text_file
-
-T = TypeVar("T", ExportOptions, ReadOptions, WriteOptions)
 
 _PREVIEW_DOCUMENTS: Final = 5
 _WARNINGS_MAX: Final = 20
@@ -53,7 +51,9 @@ def _read_file(name: str) -> str:
         raise TransferError(f"{name}: {error}") from None
 
 
-def _options(kind: type[T], flags: argparse.Namespace, **others: Any) -> T:
+def _options[T: (ExportOptions, ReadOptions, WriteOptions)](
+    kind: type[T], flags: argparse.Namespace, **others: Any
+) -> T:
     """Return options with the values of the flags of the same names, unless `others` has one."""
     given = {name.lower(): value for name, value in vars(flags).items()}
     names = {option.name: option.name.replace("_", "") for option in dataclasses.fields(kind)}

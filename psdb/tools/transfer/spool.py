@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
-from typing import BinaryIO, Final, Generic, Self, TypeVar
+from typing import BinaryIO, Final, Self
 
 from msgspec import msgpack
-
-T = TypeVar("T")
 
 _BLOCK_ITEMS: Final = 1000
 _BLOCK_BYTES: Final = 1024 * 1024
 _SIZE_BYTES: Final = 8
 
 
-def in_blocks(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
+def in_blocks[T](items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
     """Group items into lists of bounded length and size."""
     block, size = [], 0
     for item in items:
@@ -28,7 +26,7 @@ def in_blocks(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[
         yield block
 
 
-class Spool(Generic[T]):
+class Spool[T]:
     """Lists of values that MessagePack can hold. All appends must precede the first iteration.
 
     They are in an anonymous file in `TMPDIR`, which the system removes even after a crash.

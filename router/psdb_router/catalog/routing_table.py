@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Any, Final, TypeGuard, TypeVar
+from typing import Any, Final, TypeGuard
 
 from bson.objectid import ObjectId
 
@@ -70,9 +70,6 @@ class ShardTarget:
         self.exists = exists
 
 
-P = TypeVar("P", bound=ShardTarget | ChunkMap)
-
-
 def on_primary_shard(placement: ShardTarget | ChunkMap) -> TypeGuard[ShardTarget]:
     """Return whether a collection is untracked and so lives on its database's primary shard."""
     return isinstance(placement, ShardTarget) and placement.moved is None
@@ -82,7 +79,7 @@ def _lacks_database(reply: Document) -> bool:
     return reply["database"] is None
 
 
-def _used(db: str, name: str, placement: P) -> P:
+def _used[P: ShardTarget | ChunkMap](db: str, name: str, placement: P) -> P:
     """Note a loaded placement like a cached one, because a shared read may predate the request."""
     if isinstance(placement, ChunkMap) or placement.exists:
         note_use(db, name, placement)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from bson.timestamp import Timestamp
 
@@ -21,11 +21,10 @@ from psdb_router.catalog.past_placements import placement_at
 from psdb_router.catalog.routing_table import REROUTE_CODES, RoutingTable
 from psdb_server.dispatch.error_labels import PLACEMENT_CHANGED, SNAPSHOT_CODES
 
-T = TypeVar("T")
 ATTEMPTS_MAX: Final = 20
 
 
-async def retry_on_stale(
+async def retry_on_stale[T](
     routing: RoutingTable, ns: str, work: Callable[[], Awaitable[T]], at: Timestamp | None = None
 ) -> T:
     """Run `work`; on a stale-routing error, invalidate the cached placement and run it again.
@@ -62,7 +61,7 @@ async def retry_on_stale(
         await asyncio.sleep(0.001 * (attempt - 1) ** 2)
 
 
-async def _confirmed(
+async def _confirmed[T](
     routing: RoutingTable, work: Callable[[], Awaitable[T]], past: dict[str, ChunkMap]
 ) -> T:
     outer = ATTEMPT.get()

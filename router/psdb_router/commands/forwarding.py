@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec.structs import asdict, replace
 
@@ -46,8 +46,8 @@ from psdb_wire.frames import BODY_AT, CHECKSUM_PRESENT, MORE_TO_COME, Message, a
 
 _FLAGS_AT: Final = 16
 
-CustomHandler: TypeAlias = Callable[[Request[Router]], Awaitable[Any]]
-ShardedHandler: TypeAlias = Callable[[Request[Router], ChunkMap], Awaitable[Any]]
+type CustomHandler = Callable[[Request[Router]], Awaitable[Any]]
+type ShardedHandler = Callable[[Request[Router], ChunkMap], Awaitable[Any]]
 
 
 async def forward(request: Request[Router]) -> Any:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from bson.timestamp import Timestamp
 from msgspec.structs import replace
@@ -71,8 +71,6 @@ from psdb_server.query_contexts import QueryContext, QueryContexts, as_literals
 from psdb_server.sessions.cursors import BatchSource, batch_size_of
 from psdb_world.ports import World
 
-T = TypeVar("T")
-
 _SHARD_OPTIONS: Final = ("collation", "let", "hint", "allowDiskUse", "collectionUUID")
 _TOO_LARGE: Final = (10334, 13548, 4031700)
 """The errors of a shard whose part of a `$facet` exceeds a limit on sizes."""
@@ -130,7 +128,7 @@ class RouterPorts:
     async def yield_point(self, documents: int | None = None) -> None:
         await self.op.yield_point(documents, holds_batch=True)
 
-    async def apply(self, work: Callable[[], T]) -> T:
+    async def apply[T](self, work: Callable[[], T]) -> T:
         """Run `work` on the script thread if the pipeline calls JavaScript."""
         if self.scripts is None:
             return work()
@@ -461,7 +459,7 @@ async def _open_anywhere(
     return await _retried(ports, db, series_name(name), attempt)
 
 
-def _retried(
+def _retried[T](
     ports: RouterPorts, db: str, name: str, attempt: Callable[[], Awaitable[T]]
 ) -> Awaitable[T]:
     """Repeat the opening of a subquery until its routing is right."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable
 from itertools import compress
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
@@ -58,7 +58,7 @@ _ROUTED_TYPES: Final = frozenset((Binary, DatetimeMS, Int64, ObjectId, bytes, in
 _COMMON_VALUES: Final = [None, ""]
 """Values that a hashed index finds, unlike a sparse index or one with another collation."""
 
-Block: TypeAlias = list[bytes]
+type Block = list[bytes]
 
 
 class Routing(Protocol):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from psdb_query.projection import Projection
     from psdb_query.sorting import Sorter
 
-_DocumentKey: TypeAlias = Callable[[Document], Any]
+type _DocumentKey = Callable[[Document], Any]
 
 _OF_SHARDS: Final = {
     "indexKey": f"{SCORE_FIELD}IndexKey",

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from itertools import repeat, starmap
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.int64 import Int64
 
@@ -48,7 +48,7 @@ _UNREACHABLE: Final = frozenset(
 )
 
 
-_Reply: TypeAlias = tuple[int, list[bytes]] | MongoError
+type _Reply = tuple[int, list[bytes]] | MongoError
 """The cursor id and the batch of a shard's reply, or the error that it reports."""
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from bson.binary import UUID_SUBTYPE, Binary
 
@@ -35,7 +35,6 @@ from psdb_wire.channel import error_of
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Random
 
-T = TypeVar("T")
 MOVED_FIELD: Final = "leaving"
 """In a shard's reply, the documents that it deleted; in an error, marks a rejected move."""
 MOVED_FIELD_BYTES: Final = b"leaving\x00"
@@ -131,7 +130,7 @@ class DocumentMover:
 
         await retry_on_stale(self._routing, f"{db}.{name}", attempt)
 
-    async def as_transaction(
+    async def as_transaction[T](
         self, passthrough: Passthrough, work: Callable[[], Awaitable[T]]
     ) -> tuple[T, Document]:
         """Run a retryable write as a transaction, retrying after transient errors.

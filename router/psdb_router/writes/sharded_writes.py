@@ -22,7 +22,7 @@ from collections.abc import Iterator
 from functools import partial
 from itertools import compress, islice
 from operator import attrgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -67,7 +67,7 @@ ROUND_STATEMENTS: Final = 8192
 ROUND_BYTES: Final = 16 * 1024 * 1024
 """A round also ends at this size, since a subrequest is in memory three times while it is sent."""
 _INDEX: Final = attrgetter("index")
-_Parts: TypeAlias = dict[str, list[ChunkRange] | None]
+type _Parts = dict[str, list[ChunkRange] | None]
 """The shards of a multi-document statement, each with its ranges, or None for all that it owns."""
 
 

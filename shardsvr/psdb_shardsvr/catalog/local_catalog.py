@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine
 from contextlib import nullcontext, suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from psdb_base.collection_definitions import STORED_FUNCTIONS
 from psdb_base.documents.values import Document
@@ -26,7 +26,6 @@ from psdb_store.records.record import documents_of
 from psdb_world.background import BackgroundTasks
 from psdb_world.futures import shield
 
-T = TypeVar("T")
 _LIMITS_SECONDS: Final = 0.1
 """The polling interval for a catalog change that has outlasted its operation's limits."""
 
@@ -41,7 +40,7 @@ class LocalCatalog:
         self._storage = storage
         self._tasks = tasks
 
-    async def change(
+    async def change[T](
         self, change: Coroutine[Any, Any, T], op: Operation | None = None, *, works: bool = False
     ) -> T:
         """Run a catalog change to completion, even if the client disconnects.

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import wraps
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -17,8 +17,7 @@ from psdb_shardsvr.member import Member
 _CLIENT_SECONDS: Final = 20.0
 """How long a client waits for the progress of an operation whose participants may be down."""
 
-MemberT = TypeVar("MemberT", bound=Member)
-Handler: TypeAlias = Callable[[Request[MemberT]], Coroutine[Any, Any, Reply]]
+type Handler[MemberT: Member] = Callable[[Request[MemberT]], Coroutine[Any, Any, Reply]]
 
 
 async def run_coordinator(
@@ -48,7 +47,7 @@ async def _answer(request: Request[Member], change: Coordinator[Any]) -> Documen
     raise MongoError(Code.HOST_UNREACHABLE, f"{change.ns} {kind.late}")
 
 
-def detached(handler: Handler[MemberT]) -> Handler[MemberT]:
+def detached[MemberT: Member](handler: Handler[MemberT]) -> Handler[MemberT]:
     """Wrap a handler so that its work continues after a disconnect, `maxTimeMS` or `killOp`.
 
     This is for operations without a coordinator document, which other servers complete if they are

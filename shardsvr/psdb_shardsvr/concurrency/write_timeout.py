@@ -20,14 +20,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from psdb_server.dispatch.operations import shutting_down
 from psdb_store.engine import STALL_SECONDS, Engine
 from psdb_store.log.commands import CURRENT_COMMAND, LoggedCommand
 from psdb_world.background import BackgroundTasks
 
-T = TypeVar("T")
 _POLL_SECONDS: Final = 0.05
 
 
@@ -57,7 +56,9 @@ class WriteTimeout:
         self._changes: list[asyncio.Task[Any]] = []
         self._is_ddl = self._has_expired = False
 
-    async def run(self, tasks: BackgroundTasks, work: Coroutine[Any, Any, T], *, is_ddl: bool) -> T:
+    async def run[T](
+        self, tasks: BackgroundTasks, work: Coroutine[Any, Any, T], *, is_ddl: bool
+    ) -> T:
         """Return the result of `work`, or raise WriteTimeoutError if it waits for too long."""
         start, was_stalled = self._loop.time(), self._engine.is_stalled
         token = _current.set(self)

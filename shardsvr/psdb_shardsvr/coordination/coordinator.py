@@ -40,7 +40,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from math import inf
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from bson.binary import Binary
@@ -59,7 +59,6 @@ from psdb_world.futures import shield
 from psdb_world.log import Logger
 from psdb_world.ports import World
 
-ContextT = TypeVar("ContextT")
 _PAUSE_SECONDS: Final = 0.2
 _CONFLICT_WAIT_SECONDS: Final = 5.0
 """How long to wait for an operation with the same `_id` that is itself waiting for a shard."""
@@ -93,7 +92,7 @@ class AttemptAbortedError(MongoError):
         )
 
 
-class Coordinator(Generic[ContextT]):
+class Coordinator[ContextT]:
     """One running multi-phase operation.
 
     Attributes:

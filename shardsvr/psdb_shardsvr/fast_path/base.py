@@ -13,7 +13,7 @@ fast path writes none of those. Its checks of them are therefore valid for a `Me
 from __future__ import annotations
 
 import asyncio
-from typing import Any, ClassVar, TypeAlias
+from typing import Any, ClassVar
 
 from msgspec import Struct
 
@@ -50,7 +50,7 @@ from psdb_store.transactions.transaction import Transaction
 from psdb_wire.connection import SENT, Connection
 from psdb_wire.frames import OP_MSG, Message
 
-_Outcome: TypeAlias = bytes | MongoError
+type _Outcome = bytes | MongoError
 """The elements of a reply, or the error of the command."""
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -46,7 +46,7 @@ _SIZE_BYTES: Final = 4
 _QUERY: Final = b"\x03q\0"
 _QUERY_AT: Final = _SIZE_BYTES + len(_QUERY)
 
-_Documents: TypeAlias = tuple[list[bytes], list[Document] | None]
+type _Documents = tuple[list[bytes], list[Document] | None]
 """Encoded documents, and the same decoded if that has been necessary."""
 
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from functools import partial
 from itertools import repeat
 from operator import itemgetter
-from typing import Any, TypeAlias
+from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_DOCUMENTS
@@ -19,7 +19,7 @@ from psdb_shardsvr.writes import units
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
-_KeyAt: TypeAlias = Callable[[int], tuple[bytes, Document]]
+type _KeyAt = Callable[[int], tuple[bytes, Document]]
 """Decodes the document at a position in a batch, and returns its shard key and its bound."""
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.binary import Binary
 
@@ -24,7 +24,7 @@ from psdb_shardsvr.migration.section_holder import holder_of
 from psdb_shardsvr.sharding import documents as names
 from psdb_store.records.collection import Collection
 
-Send: TypeAlias = Callable[[Document], Awaitable[Document]]
+type Send = Callable[[Document], Awaitable[Document]]
 """Runs a command on the recipient shard."""
 _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 4 * 1024 * 1024

@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import accumulate
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from bson.binary import Binary
 from bson.int64 import Int64
@@ -62,10 +62,8 @@ _WRITERS_SECONDS: Final = 5.0
 _ALTERATION_POLLS: Final = 100
 
 
-_SessionRow: TypeAlias = tuple[SessionId, int, list[Run]]
+type _SessionRow = tuple[SessionId, int, list[Run]]
 """A session id, its transaction number and the results of its statements."""
-
-T = TypeVar("T")
 
 
 class MigratingRange:
@@ -508,7 +506,7 @@ def _session_document(lsid: SessionId, number: int, runs: list[Run]) -> Document
     }
 
 
-def _by_size(items: list[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
+def _by_size[T](items: list[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
     """Split items into batches of about `_BATCH_BYTES`."""
     sums, start = list(accumulate(map(size_of, items), initial=0)), 0
     while start < len(items):

@@ -73,7 +73,7 @@ def copy_test(collection: Collection, task: Document) -> Callable[[Record], bool
 
 async def stranded_records(
     migrations: Migrations, ns: str, pause: Callable[[int], Any], within: Range | None = None
-) -> AsyncGenerator[Record, None]:
+) -> AsyncGenerator[Record]:
     """Yield the stranded documents of a collection, or of one of its ranges."""
     db, _, name = ns.partition(".")
     collection, sharding = migrations.storage.engine.collection(db, name), migrations.sharding

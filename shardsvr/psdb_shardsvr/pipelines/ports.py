@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from bson.objectid import ObjectId
 from msgspec.structs import replace
@@ -60,10 +60,9 @@ if TYPE_CHECKING:
     from psdb_shardsvr.pipelines.merge import MergeExecutor
     from psdb_shardsvr.pipelines.out import OutExecutor
 
-T = TypeVar("T")
-SourceRows: TypeAlias = Callable[[Operation, str, Any, str, str | None], Batch]
+type SourceRows = Callable[[Operation, str, Any, str, str | None], Batch]
 """Returns the documents of a source stage, given its name, its argument and the namespace."""
-OpenSearch: TypeAlias = "Callable[[Ports, Collection], SearchSource]"
+type OpenSearch = Callable[[Ports, Collection], SearchSource]
 
 
 class PipelineRunner:
@@ -185,7 +184,7 @@ class Ports:
         """Count work; see `Operation.yield_point`."""
         await self.op.yield_point(documents, holds_batch=True)
 
-    async def apply(self, work: Callable[[], T]) -> T:
+    async def apply[T](self, work: Callable[[], T]) -> T:
         """Run `work`, on the script thread if the pipeline uses JavaScript."""
         if self.scripts is None:
             return work()

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import islice
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -45,11 +45,11 @@ _PASS_THROUGH: Final = (
     nodes.Subplan,
 )  # fmt: skip
 
-Order: TypeAlias = tuple[tuple[str, int], ...] | None
+type Order = tuple[tuple[str, int], ...] | None
 """The paths and directions of a sort; empty for any order, and `COUNT` if only a count matters."""
 COUNT: Final[Order] = None
-_Bounded: TypeAlias = tuple[str, str, FieldEncoding]
-Scan: TypeAlias = tuple[Index, Sequence[Range], bool]
+type _Bounded = tuple[str, str, FieldEncoding]
+type Scan = tuple[Index, Sequence[Range], bool]
 """An index, some of its ranges in ascending order, and whether they are read backward."""
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from functools import partial
 from itertools import compress
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents.order import identical
 from psdb_base.documents.values import MISSING, Document
@@ -177,7 +177,7 @@ class ScriptedPlan(Plan):
         return ScriptedExecution(self.query, self._inner, scripts)
 
 
-AnyExecution: TypeAlias = Execution | ScriptedExecution
+type AnyExecution = Execution | ScriptedExecution
 """A running plan, with or without JavaScript in its filter."""
 
 

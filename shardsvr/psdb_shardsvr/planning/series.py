@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator
 from heapq import merge
 from itertools import chain, islice, takewhile
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Final
 from weakref import WeakKeyDictionary
 
 from psdb_base.documents import order
@@ -33,7 +33,7 @@ from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
 from psdb_store.records.states import Committed, sees_latest
 
-Entry: TypeAlias = tuple[bytes, int]
+type Entry = tuple[bytes, int]
 
 _CHUNK_MIN: Final = 4
 _CHUNK_MAX: Final = 1024

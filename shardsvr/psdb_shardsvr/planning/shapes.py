@@ -7,7 +7,7 @@ identifies the shape; `planCacheKey` identifies the shape together with the avai
 from __future__ import annotations
 
 import zlib
-from typing import Any, TypeAlias
+from typing import Any
 
 from psdb_query.filters import tree
 from psdb_query.filters.conditions import normal_form
@@ -16,7 +16,7 @@ from psdb_query.sorting import Sorter
 from psdb_shardsvr.planning.query import Query
 from psdb_store.records.collection import Collection
 
-Shape: TypeAlias = tuple[Any, ...]
+type Shape = tuple[Any, ...]
 
 
 def shape_of(

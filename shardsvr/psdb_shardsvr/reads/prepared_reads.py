@@ -207,7 +207,7 @@ def prepare_find(
             read.needed = read.projector.projection.paths
         elif spec:
             read.projector = prepare_projection(contexts, collection, spec, collation)
-    except (MongoError, ValueError):
+    except MongoError, ValueError:
         return None
     is_limited = read.limit is not None and read.limit <= read.batch_size
     read.closes = is_limited or args.get("singleBatch") is True
@@ -248,7 +248,7 @@ def prepare_stages(
             read = _read_of_stages(contexts, collection, specs, source, place)
             read.batch_size = _amount(cursor.get("batchSize", FIRST_BATCH_COUNT), 1)
             read.hint = hint
-        except (MongoError, RecursionError, ValueError):
+        except MongoError, RecursionError, ValueError:
             read = None
         if cache.is_repeated(source):
             cache.put(key, read, len(source))

@@ -12,7 +12,7 @@ the cheapest of four codecs for each batch. All give the same bytes.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -29,7 +29,7 @@ from psdb_store import columns
 from psdb_store.records.record import NOT_PLAIN, Record, documents_of
 from psdb_store.records.states import State
 
-Project: TypeAlias = Callable[[list[Record]], list[bytes]]
+type Project = Callable[[list[Record]], list[bytes]]
 """Returns the results for the leading records: as many as may be projected without a yield."""
 
 _SELECTED_FIELDS_MAX: Final = 32

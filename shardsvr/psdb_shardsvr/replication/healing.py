@@ -20,7 +20,7 @@ import asyncio
 from contextlib import AsyncExitStack, suppress
 from contextvars import copy_context
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -39,7 +39,7 @@ _PAUSE_SECONDS: Final = (1.0, 30.0)
 """The first and the longest pause after every member has been tried."""
 _NO_SOURCE: Final = "no undamaged member is a reachable primary or secondary"
 
-_Source: TypeAlias = tuple[str, str]
+type _Source = tuple[str, str]
 """The address and the id of a member."""
 
 

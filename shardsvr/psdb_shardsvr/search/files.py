@@ -13,7 +13,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct, msgpack
 from xxhash import xxh3_128_hexdigest
@@ -28,8 +28,6 @@ from psdb_shardsvr.search.pages import SearchCache
 from psdb_store.files import derived
 from psdb_store.files.derived import DerivedFile, DerivedFileError
 from psdb_world.ports import Disk
-
-T = TypeVar("T")
 
 _MANIFEST: Final = "manifest"
 
@@ -121,7 +119,7 @@ class IndexFiles:
         self._last_number = self._charged_bytes = 0
         self.exist = False
 
-    async def _run(self, work: Callable[[], T]) -> T:
+    async def _run[T](self, work: Callable[[], T]) -> T:
         return await self._disk.submit(derived.THREAD, work)
 
     def _path(self, name: int | str) -> str:

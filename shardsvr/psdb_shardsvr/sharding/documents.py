@@ -18,7 +18,7 @@ entries and are identical on all members of a replica set.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
@@ -30,7 +30,6 @@ from psdb_store.records.record import Record
 if TYPE_CHECKING:
     from psdb_store.write_unit import WriteUnit
 
-T = TypeVar("T")
 
 COLLECTIONS: Final = "cache.collections"
 DATABASES: Final = "cache.databases"
@@ -80,7 +79,7 @@ class Records:
         record = self.get(name, identifier)
         return None if record is None else record.document()
 
-    def parsed(self, name: str, identifier: str, parse: Callable[[Document], T]) -> T | None:
+    def parsed[T](self, name: str, identifier: str, parse: Callable[[Document], T]) -> T | None:
         """Return a parsed document, cached until its record changes."""
         record = self.get(name, identifier)
         if record is None:

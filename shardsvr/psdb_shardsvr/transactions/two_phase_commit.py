@@ -21,7 +21,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from enum import Enum
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
@@ -44,7 +44,6 @@ from psdb_store.transactions.prepared import PreparedTransaction
 from psdb_world.futures import retrieve_error
 from psdb_world.hybrid_clock import int_to_timestamp
 
-T = TypeVar("T")
 COLLECTION: Final = "transaction_coordinators"
 _PREPARE: Final[Document] = {"_shardsvrPrepareTransaction": 1}
 _PAUSE_SECONDS: Final = 0.1
@@ -152,7 +151,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
         finally:
             self.context.transactions.committing.pop(self._session, None)
 
-    async def _with_all(
+    async def _with_all[T](
         self, send: Callable[[Document], Coroutine[Any, Any, T]], here: Callable[[], T | None]
     ) -> list[T]:
         """Send a request to the other participants while running this shard's part directly.
@@ -299,7 +298,7 @@ def _key(document: Document) -> tuple[SessionId, int]:
     return SessionId.read(identifier["lsid"]), int(identifier["txnNumber"])
 
 
-async def _together(works: list[Coroutine[Any, Any, T]]) -> list[T]:
+async def _together[T](works: list[Coroutine[Any, Any, T]]) -> list[T]:
     """Run coroutines concurrently. The first error cancels the rest."""
     if len(works) == 1:
         return [await works[0]]

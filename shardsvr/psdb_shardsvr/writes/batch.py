@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from itertools import compress, repeat
 from operator import is_
 from types import NoneType
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -26,7 +26,7 @@ from psdb_store.records.record import NOT_PLAIN, Record
 
 declare_pure(__name__)
 
-Kind: TypeAlias = Literal["delete", "insert", "operators", "pipeline", "replacement", "upsert"]
+type Kind = Literal["delete", "insert", "operators", "pipeline", "replacement", "upsert"]
 _IN_PLACE: Final = ("operators", "pipeline")
 _UNAMBIGUOUS: Final = frozenset((bool, float, NoneType, str))
 """The types that encoding and decoding never change, as they do a large `int`."""

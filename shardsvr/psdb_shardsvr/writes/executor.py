@@ -11,7 +11,7 @@ import asyncio
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -51,7 +51,7 @@ from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection, Record
 
-Profile: TypeAlias = Callable[[Operation, Document], Callable[[Result], None]]
+type Profile = Callable[[Operation, Document], Callable[[Result], None]]
 """Called at the start of a statement. Returns the function that receives its result."""
 _EXAMINED_MAX: Final = 1024
 """A shared unit does not yield, so it ends once its lookups have examined this many documents."""

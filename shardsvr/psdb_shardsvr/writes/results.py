@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -20,7 +20,7 @@ from psdb_shardsvr.writes.shard_key_change import LEAVING
 from psdb_shardsvr.writes.statements import Statement
 from psdb_store.records.record import narrowed
 
-Result: TypeAlias = Document | MongoError
+type Result = Document | MongoError
 _FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
 
 

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import nullcontext
 from itertools import groupby
 from math import inf
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -39,8 +39,7 @@ from psdb_store.records.rows import Rows
 from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_store.write_unit import WriteUnit
 
-T = TypeVar("T")
-Resume: TypeAlias = Callable[[], Awaitable[bool]]
+type Resume = Callable[[], Awaitable[bool]]
 """Repeats a caller's own checks after a pause, and returns whether they still hold."""
 
 
@@ -152,7 +151,7 @@ def store_in(
     return outcome
 
 
-def store_one(
+def store_one[T](
     unit: Unit | None, target: WriteTarget, compute: Callable[[WriteTarget, T], Batch], argument: T
 ) -> Batch | None:
     """Like `store_in`, without its loops, for one document that a pausable function computes.
@@ -168,7 +167,7 @@ def store_one(
             raise batch.errors[0].copy()
         if unit is not None:
             _put(unit, target.collection, batch)
-    except (IntentConflictError, TooLongError):
+    except IntentConflictError, TooLongError:
         return None
     return batch
 
@@ -191,7 +190,9 @@ def store_together(
 
 
 @pausable
-def _checked(target: WriteTarget, compute: Callable[[WriteTarget, T], Batch], argument: T) -> Batch:
+def _checked[T](
+    target: WriteTarget, compute: Callable[[WriteTarget, T], Batch], argument: T
+) -> Batch:
     return target.check(compute(target, argument))
 
 

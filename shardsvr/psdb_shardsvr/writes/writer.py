@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from math import inf
-from typing import TypeAlias
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -30,9 +29,9 @@ from psdb_store.records.collection import Collection, Record
 from psdb_store.records.rows import Rows
 from psdb_store.transactions.transaction import Claim, Transaction
 
-Unit: TypeAlias = WriteUnit | Transaction
+type Unit = WriteUnit | Transaction
 """The destination of a statement's effects."""
-Computed: TypeAlias = ChangeSet | Claim
+type Computed = ChangeSet | Claim
 """A large write that is computed before its unit opens."""
 
 

@@ -23,7 +23,7 @@ def answer(example, names):
     with redirect_stdout(StringIO()) as shown:
         try:
             exec(compile(example.source, PAGE, "single"), names)
-        except (NameError, OperationFailure):
+        except NameError, OperationFailure:
             return None
     return shown.getvalue()
 

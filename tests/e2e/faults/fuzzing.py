@@ -37,7 +37,7 @@ def random_message(rng: random.Random) -> bytes:
         return rng.randbytes(rng.randrange(1, 200))
     try:
         body = bson.encode(fuzz_grammar.command(rng))
-    except (bson.errors.BSONError, ValueError, OverflowError):
+    except bson.errors.BSONError, ValueError, OverflowError:
         body = bson.encode({"ping": 1, "$db": "fuzz"})
     message = op_msg(body, rng)
     if roll < 0.15:

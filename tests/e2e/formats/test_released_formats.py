@@ -133,7 +133,7 @@ class Site:
                 try:
                     if found := await holds():
                         return found
-                except (AssertionError, ConnectionLost):
+                except AssertionError, ConnectionLost:
                     pass  # not yet
                 await asyncio.sleep(0.1)
 

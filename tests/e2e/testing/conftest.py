@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
 from support.server_bugs import LOGS
 
-T = TypeVar("T", ReplicaSet, ShardedCluster, Standalone)
 
-
-def watched(deployment: T) -> T:
+def watched[T: (ReplicaSet, ShardedCluster, Standalone)](deployment: T) -> T:
     """Check the deployment's logs for internal errors after each test."""
     directory = Path(deployment._running["folder"])
     LOGS.watch(directory / "*.log", directory.exists)

@@ -83,7 +83,7 @@ def sendable(row: Any) -> bool:
         bson.encode({"x": with_ids(parts[0]) if type(row) is tuple and type(row[1]) is list
                      else parts, "y": parts[1:]})  # fmt: skip
         return not getattr(row, "others", None)
-    except (bson.InvalidDocument, OverflowError, ValueError, TypeError):
+    except bson.InvalidDocument, OverflowError, ValueError, TypeError:
         return False
 
 
@@ -117,7 +117,7 @@ def test_filters(db: Db, things: Any) -> None:
         try:
             numbered = with_ids(docs)
             db.things.insert_many([bson.decode(bson.encode(doc)) for doc in numbered])
-        except (bson.InvalidDocument, OperationFailure, TypeError):
+        except bson.InvalidDocument, OperationFailure, TypeError:
             continue
         found = outcome(lambda spec=spec: [d["_id"] for d in raw(things.find(spec).sort("_id", 1))])
         ran += 1
@@ -144,7 +144,7 @@ def test_expressions(db: Db, things: Any) -> None:
         db.things.delete_many({})
         try:
             db.things.insert_one({"_id": 1, **doc})
-        except (OperationFailure, bson.InvalidDocument):
+        except OperationFailure, bson.InvalidDocument:
             continue
         stages = [{"$unset": "_id"}, {"$replaceWith": {"v": expression}}]
         found = outcome(lambda stages=stages: raw(things.aggregate(stages))[0])
@@ -169,7 +169,7 @@ def test_updates(db: Db, things: Any) -> None:
         db.things.delete_many({})
         try:
             db.things.insert_one(document)
-        except (OperationFailure, bson.InvalidDocument):
+        except OperationFailure, bson.InvalidDocument:
             continue
         command = {"update": "things", "updates": [{"q": {}, "u": row.update}]}
         reply = outcome(lambda command=command: db.command(command))
@@ -198,7 +198,7 @@ def test_pipelines(db: Db, things: Any) -> None:
         try:
             if row.docs:
                 db.things.insert_many([{"_id": n, **doc} for n, doc in enumerate(row.docs)])
-        except (OperationFailure, bson.InvalidDocument):
+        except OperationFailure, bson.InvalidDocument:
             continue
         if row.docs and any("_id" not in doc for doc in row.docs) and "_id" not in stages:
             continue

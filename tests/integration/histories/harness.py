@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson import json_util
 from bson.binary import Binary
@@ -17,7 +17,7 @@ from bson.int64 import Int64
 from support.servers import RawClient
 from support.waiting import wait_until
 
-Document: TypeAlias = dict[str, Any]
+type Document = dict[str, Any]
 ANSWERS: Final = Path(__file__).with_name("answers.json")
 MEMBER: Final = "member"
 CLUSTER: Final = "cluster"

@@ -96,7 +96,7 @@ def writers(client: Client) -> Iterator[None]:
                     client.shop.old.rename("new")
                     client.shop.late.create_index("n")
                 stop.wait(0.01)  # no faster than the slowest target
-            except (DuplicateKeyError, PyMongoError):
+            except DuplicateKeyError, PyMongoError:
                 time.sleep(0.05)
 
     thread = threading.Thread(target=write)

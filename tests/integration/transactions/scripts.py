@@ -9,12 +9,12 @@ reply fields, a list of the documents found, or an error code.
 
 from __future__ import annotations
 
-from typing import Any, TypeAlias
+from typing import Any
 
 from bson.int64 import Int64
 
-Command: TypeAlias = dict[str, Any]
-Step: TypeAlias = tuple[Any, ...]
+type Command = dict[str, Any]
+type Step = tuple[Any, ...]
 
 OK: Command = {"ok": 1.0}
 CONFLICT, DUPLICATE, NONE, COMMITTED, OLD, UNSUPPORTED = 112, 11000, 251, 256, 225, 263

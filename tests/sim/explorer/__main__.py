@@ -24,7 +24,7 @@ def parse_case(name):
         )
         if is_known and case.is_valid and (case.message.isdigit() or case.message in SERIES):
             return case
-    except (TypeError, KeyError):
+    except TypeError, KeyError:
         pass
     raise argparse.ArgumentTypeError(f"{name} is not a possible {'/'.join(Case._fields)}")
 

@@ -74,7 +74,7 @@ def _fork(work):
         near.close()
         gc.disable()  # a collection would copy every page, and run the code of dead machines
         work(far)
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         pass  # the parent has ended
     except Exception:
         traceback.print_exc()

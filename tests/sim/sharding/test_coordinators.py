@@ -70,7 +70,7 @@ async def until(cluster: SimCluster, holds: Callable[[], Any], seconds: float = 
             found = holds()
             if asyncio.iscoroutine(found):
                 found = await found
-        except (ConnectionLost, MongoError):
+        except ConnectionLost, MongoError:
             found = None
         if found:
             return

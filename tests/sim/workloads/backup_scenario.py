@@ -78,7 +78,7 @@ class Ledger(Worker):
                 if "writeErrors" in reply:
                     return None
                 start = {}
-        except (ConnectionLost, MongoError):
+        except ConnectionLost, MongoError:
             return None
         commit = {"commitTransaction": 1, "recoveryToken": reply["recoveryToken"], **fields}
         while True:

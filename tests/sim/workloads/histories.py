@@ -11,11 +11,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import pairwise
-from typing import TypeAlias
 
 from sim.workloads.workload import expect
 
-Edges: TypeAlias = dict[str, set[str]]
+type Edges = dict[str, set[str]]
 
 
 @dataclass

@@ -43,7 +43,7 @@ def _cases(kind: str) -> list[object]:
 def _accepted_json(text: str) -> bool:
     try:
         bson_codec.encode(extjson.from_json(orjson.loads(text)))
-    except (MongoError, orjson.JSONDecodeError):
+    except MongoError, orjson.JSONDecodeError:
         return False
     return True
 

@@ -18,7 +18,7 @@ from psdb_world.supervision.liveness import RealLiveness
 WAIT_SECONDS_MAX = 20.0
 
 
-def nothing() -> Generator[bytes, bytes, None]:
+def nothing() -> Generator[bytes, bytes]:
     yield from ()
 
 
@@ -119,7 +119,7 @@ def test_heartbeats_stop_after_a_long_stall(
 def test_a_connection_begins_with_the_greeting(peer: socket.socket) -> None:
     heard = []
 
-    def greeting() -> Generator[bytes, bytes, None]:
+    def greeting() -> Generator[bytes, bytes]:
         heard.append((yield b"hello"))
         heard.append((yield b"again"))
 

@@ -11,7 +11,7 @@ import importlib
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from itertools import islice
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -69,7 +69,7 @@ class ColumnScope(Struct, frozen=True):
         return ColumnScope(self.documents, self.env, {**self.variables, **variables})
 
 
-Kernel: TypeAlias = Callable[[Expr, ColumnScope], Column]
+type Kernel = Callable[[Expr, ColumnScope], Column]
 """The vectorized form of an operator. It may raise UnsupportedError."""
 
 

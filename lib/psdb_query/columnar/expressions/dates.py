@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import repeat
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.former_behavior import Former
 from psdb_base.numpy_import import np
@@ -33,7 +33,7 @@ from psdb_query.dates.timezones import UTC, Zone, zone_operand
 from psdb_query.expressions.core import Expr
 from psdb_query.expressions.dates.date_strings import default_format
 
-Period: TypeAlias = Callable[[Ints], Ints]
+type Period = Callable[[Ints], Ints]
 """Maps local times in milliseconds to numbers that are equal only if the results are."""
 
 _DATE_BITS: Final = 48

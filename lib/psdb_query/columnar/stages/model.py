@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import AsyncIterator, Sequence
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
@@ -19,9 +19,7 @@ from psdb_query.stages.model import Run, Stage, close
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.ports import Batch
 
-S = TypeVar("S", bound=Stage)
-
-Batches: TypeAlias = AsyncIterator[Column]
+type Batches = AsyncIterator[Column]
 """A stream of batches. Each is a column of documents, and is never empty."""
 
 BATCH_ROWS_MAX: Final = 1 << 14
@@ -61,7 +59,7 @@ class Needs(Struct, frozen=True):
 _AGGREGATING: Final = ("$bucketAuto", "$group")
 
 
-class ColumnStage(Generic[S]):
+class ColumnStage[S: Stage]:
     """One execution of a stage in vectorized form.
 
     Args:
@@ -114,7 +112,7 @@ class ColumnStage(Generic[S]):
             await close(results)
 
 
-class ColumnTransform(ColumnStage[S]):
+class ColumnTransform[S: Stage](ColumnStage[S]):
     """A stage whose rows are independent, so that any part of a batch can fall back on its own."""
 
     _rows_max = sys.maxsize

@@ -54,7 +54,7 @@ class PushedRows:
         self.sizes = sizes
         # However few rows a filter has left, their heap keeps each column for all of its records.
         self._heap_bytes[documents.heap] = documents.heap.size * document_bytes
-        allowed = min(bytes_max, _DECODED_RATIO * sizes.sum())
+        allowed = min(bytes_max, _DECODED_RATIO * int(sizes.sum()))
         return bool(sizes.max() <= BATCH_BYTES and sum(self._heap_bytes.values()) <= allowed)
 
     async def decode_into(self, states: list[Any], run: Run) -> None:

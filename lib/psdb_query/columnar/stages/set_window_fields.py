@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -47,7 +47,7 @@ _PARTITION_ROWS_MAX: Final = 1 << 20
 """The largest partition, which is evaluated in one step."""
 
 
-_Compute: TypeAlias = Callable[[Column, Windows, ColumnScope], Column]
+type _Compute = Callable[[Column, Windows, ColumnScope], Column]
 """A window kernel that may evaluate further operands."""
 _WITH_N: Final[dict[str, Callable[..., Column]]] = {
     "$firstN": partial(edge_n, last=False),

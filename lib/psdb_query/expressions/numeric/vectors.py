@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import operator
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.errors import MongoError
 from psdb_base.mongodb_versions import Version
@@ -15,7 +15,7 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, Operator, compile_expression, derive, is_nullish
 
-Vector: TypeAlias = list[float]
+type Vector = list[float]
 
 
 def _dot_product(left: Vector, right: Vector) -> float:

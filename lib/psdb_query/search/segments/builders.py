@@ -10,7 +10,7 @@ from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from msgspec import msgpack
 
@@ -35,7 +35,7 @@ from psdb_query.search.segments.segment import Columns, Nesting, Segment, segmen
 from psdb_query.search.segments.terms import Terms, terms_of
 from psdb_query.search.slices import pace_elements
 
-Row: TypeAlias = tuple[Any, ...]
+type Row = tuple[Any, ...]
 """An entry of a `SparseColumn`: the arguments of its builder's `add_row`."""
 
 _SPARSE_BYTES: Final = 4096
@@ -286,8 +286,7 @@ class VectorBuilder:
         return VectorColumn(packed(docs), paged(vectors, columns.VECTOR_PAGE_BYTES), paged(norms))
 
 
-ColumnBuilder: TypeAlias = NumberBuilder | KeywordBuilder | TextBuilder | VectorBuilder
-B = TypeVar("B", bound=ColumnBuilder)
+type ColumnBuilder = NumberBuilder | KeywordBuilder | TextBuilder | VectorBuilder
 ROW_BUILDERS: Final[dict[str, Any]] = {
     kind.__name__: kind for kind in (NumberBuilder, IntegerBuilder, KeywordBuilder, TextBuilder)
 }
@@ -350,7 +349,7 @@ class SegmentBuilder:
         roots.append(len(self._keys) - 1)
         return len(parents) - 1
 
-    def column(self, level: int, path: str, kind: str, create: type[B]) -> B:
+    def column[B: ColumnBuilder](self, level: int, path: str, kind: str, create: type[B]) -> B:
         column: B | None = self._columns.get((level, path, kind))
         if column is None:
             column = self._columns[level, path, kind] = create()

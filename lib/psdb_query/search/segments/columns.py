@@ -7,7 +7,7 @@ deleted one. The numbers ascend from one source to the next.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -227,4 +227,4 @@ class SparseColumn(Struct, frozen=True, array_like=True, tag=True, gc=False):
     rows: bytes
 
 
-Column: TypeAlias = NumberColumn | KeywordColumn | TextColumn | VectorColumn | SparseColumn
+type Column = NumberColumn | KeywordColumn | TextColumn | VectorColumn | SparseColumn

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.numpy_import import np
 from psdb_query.search.arrays import Array, narrowed
 
-PageSource: TypeAlias = Callable[[int], bytes]
+type PageSource = Callable[[int], bytes]
 """Returns a page by its number. It may raise UnreadableIndexError."""
 
 PAGE_BYTES: Final = 64 * 1024

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import astuple
@@ -14,7 +14,7 @@ from psdb_query.search.arrays import Array, joined
 from psdb_query.search.segments.columns import Column, SparseColumn, TextColumn
 from psdb_query.search.segments.paged import PagedArray, packed, paged
 
-Columns: TypeAlias = dict[int, dict[str, dict[str, Column]]]
+type Columns = dict[int, dict[str, dict[str, Column]]]
 """Columns by level, by path, and by kind, which is usually the name of a type."""
 
 ROOT: Final = 0

@@ -9,7 +9,7 @@ from __future__ import annotations
 import operator
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.binary import UUID_SUBTYPE, Binary
 from bson.datetime_ms import DatetimeMS
@@ -35,7 +35,7 @@ class Documents(Struct, frozen=True):
     columns: Mapping[str, Mapping[str, Any]]
 
 
-Predicate: TypeAlias = Callable[[Documents], Array]
+type Predicate = Callable[[Documents], Array]
 """Returns a mask by document number."""
 
 FILTER: Final = "filter"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import pace
@@ -13,7 +13,7 @@ from psdb_query.search.segments.snapshot import Placed, SegmentSnapshot
 from psdb_query.search.slices import pace_elements
 from psdb_query.search.vector.similarity import Similarity
 
-Eligible: TypeAlias = Callable[[Placed], Array]
+type Eligible = Callable[[Placed], Array]
 """Returns which documents of a column's level and segment may be returned."""
 
 _BLOCK_ROWS: Final = 1 << 16

@@ -56,10 +56,10 @@ class Cosine(Similarity):
     def closeness(self, vectors: Array) -> Array:
         wide = vectors.astype(np.float64)
         norms = np.sqrt((wide * wide).sum(axis=1))
-        return np.divide((wide * self._exact).sum(axis=1), norms * self._norm)  # type: ignore[no-any-return]
+        return np.divide((wide * self._exact).sum(axis=1), norms * self._norm)
 
     def scores(self, closeness: Array) -> Array:
-        return np.clip((1 + closeness) / 2, 0, 1)
+        return np.clip((1 + closeness) / 2, 0, 1)  # type: ignore[no-any-return]
 
     def _from_products(
         self, products: Array, norms: Array, _longest: float, relative_error: float
@@ -77,7 +77,7 @@ class DotProduct(Similarity):
     def scores(self, closeness: Array) -> Array:
         if self._query.dtype == np.int8:
             return 0.5 + closeness / (len(self._query) * 2**15)
-        return np.maximum((1 + closeness) / 2, 0)
+        return np.maximum((1 + closeness) / 2, 0)  # type: ignore[no-any-return]
 
     def _from_products(
         self, products: Array, _norms: Array, longest: float, relative_error: float

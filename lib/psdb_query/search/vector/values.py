@@ -74,7 +74,7 @@ class ArrayPacker:
 
     @cached_property
     def _doubles(self) -> Array:
-        return np.r_[tuple(self._name_ends)] + 1  # type: ignore[no-any-return]
+        return np.r_[tuple(self._name_ends)] + 1  # type: ignore[index]
 
     def __call__(self, kind: int, value: bytes) -> tuple[int, bytes]:
         if kind != ARRAY or len(value) != self._size:

@@ -6,7 +6,7 @@ import decimal
 import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from bson.decimal128 import Decimal128
 
@@ -22,7 +22,6 @@ from psdb_query.numeric import (
     to_double,
 )
 
-_Real = TypeVar("_Real", float, decimal.Decimal)
 _ONE_WITH_ALL_DIGITS: Final = decimal.Decimal("1." + "0" * 33)
 """Pads a product to the 34 digits that MongoDB's powers of two have."""
 
@@ -110,7 +109,7 @@ class Rounder:
         return number if math.isinf(number) else neighbor(self._doubles, number, 1.0)
 
 
-def _next(series: list[_Real], number: _Real, scale: _Real) -> _Real:
+def _next[Real: (float, decimal.Decimal)](series: list[Real], number: Real, scale: Real) -> Real:
     while number >= series[-1] * scale:
         scale *= 10
     while number < (first := series[0] * scale):
@@ -120,7 +119,9 @@ def _next(series: list[_Real], number: _Real, scale: _Real) -> _Real:
     return series[bisect_right(series, number, key=lambda member: member * scale)] * scale
 
 
-def _previous(series: list[_Real], number: _Real, scale: _Real) -> _Real:
+def _previous[Real: (float, decimal.Decimal)](
+    series: list[Real], number: Real, scale: Real
+) -> Real:
     while number <= series[0] * scale:
         scale /= 10
     if not scale:

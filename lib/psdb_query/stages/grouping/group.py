@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import cached_property, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
@@ -49,9 +49,6 @@ from psdb_query.stages.ports import Batch
 from psdb_query.stages.sort import parse_sort
 from psdb_query.stages.spilling import Record, SortedRuns
 from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 _SLOT_BYTES: Final = 200
 _COALESCED_DOCUMENTS: Final = 256
@@ -180,7 +177,7 @@ class GroupStage(Stage):
             coalesce_batches(source, run), run, GroupTable.take, GroupTable.results
         )
 
-    async def aggregate(
+    async def aggregate[T, R](
         self,
         source: AsyncIterator[T],
         run: Run,

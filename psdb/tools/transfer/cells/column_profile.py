@@ -170,5 +170,5 @@ def _date(text: str, order: str) -> datetime | None:
     try:
         date = parse_date(text, order)
         return date.astimezone(UTC) if date.tzinfo else date
-    except (OverflowError, ValueError):  # an offset can lead beyond the years 1 to 9999
+    except OverflowError, ValueError:  # an offset can lead beyond the years 1 to 9999
         return None

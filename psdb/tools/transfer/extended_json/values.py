@@ -121,7 +121,7 @@ def parse_document(
         try:
             value, end = losses.decoder.raw_decode(text, start)
             return _encode(value), end
-        except (MongoError, UnicodeError):
+        except MongoError, UnicodeError:
             value, end = json.JSONDecoder(parse_float=losses.double).raw_decode(text, start)
             return _encode(_unwrap(_normalize(value, losses))), end
     except json.JSONDecodeError as error:

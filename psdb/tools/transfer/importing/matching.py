@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice, permutations, product
 from math import factorial, prod
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from bson import Int64, ObjectId, Regex
 from pymongo import ReadPreference
@@ -27,7 +27,7 @@ from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.encoding import bson_codec
 
-_Readings: TypeAlias = dict[bytes, Any]
+type _Readings = dict[bytes, Any]
 """The values that a key may have, by their sort keys."""
 
 _READINGS_MAX: Final = 200

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, fields, replace
 from itertools import islice
 from pathlib import Path
-from typing import Any, BinaryIO, Final, TypeVar
+from typing import Any, BinaryIO, Final
 
 from pymongo import ReadPreference
 from pymongo.collection import Collection
@@ -32,8 +32,6 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
 from psdb_base.text_files import detect_encoding, encoding_label
-
-T = TypeVar("T")
 
 _SAMPLE_BYTES: Final = 4096
 _SAMPLE_DOCUMENTS: Final = 1000
@@ -219,7 +217,7 @@ class CheckedInput:
                 if error_message := size_error(raw):
                     self.errors.append(Problem(line, error_message))
 
-    def _with_progress(self, items: Iterable[T], share: float = 1) -> Iterator[T]:
+    def _with_progress[T](self, items: Iterable[T], share: float = 1) -> Iterator[T]:
         for count, item in enumerate(items, 1):
             if count % 1024 == 0:
                 self._on_progress(int(self._source.file.tell() * share), self._size)

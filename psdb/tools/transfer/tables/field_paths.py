@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb_base.documents.values import MISSING
 
-FieldPath: TypeAlias = tuple[str | int, ...]
+type FieldPath = tuple[str | int, ...]
 """Field names and array indexes."""
 
 _ARRAY_INDEX: Final = re.compile(r"0|[1-9][0-9]{0,8}")

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from msgspec import msgpack
 
 from psdb.tools.transfer.errors import Problem
 
-Row: TypeAlias = tuple[int, list[Any]]
+type Row = tuple[int, list[Any]]
 """The line on which a row starts, and its cells. A blank cell is the empty string."""
 
 

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from itertools import product
-from typing import BinaryIO, Final, TypeAlias
+from typing import BinaryIO, Final
 from xml.etree import ElementTree
 from zipfile import ZipFile
 
@@ -24,7 +24,7 @@ _DECORATION: Final = re.compile(r"\[.*?\]|_.|;.*")
 _ZERO_PADDED: Final = re.compile(r'(\\0|"0+"|(?=0.))([-\\" 0#]*[0#])')
 _SHOWN_PADDED: Final = re.compile(r"0[- \d]*\d")
 
-Notes: TypeAlias = Iterator[tuple[int, int, str | datetime | None]]
+type Notes = Iterator[tuple[int, int, str | datetime | None]]
 """The row and the column of a cell, which count from 1, and what the reader misses in it.
 
 That is the text of an error such as `#DIV/0!` or of a number with leading zeros; the date of a

@@ -55,7 +55,7 @@ def _load(file: BinaryIO, options: ReadOptions) -> tuple[Any, Iterator[Row]]:
         notes = list(inspection.INSPECTORS[kind](file, sheet.name))
     except libraries.python_calamine.PasswordError as error:
         raise TransferError("the workbook is encrypted; save it without a password") from error
-    except (MemoryError, TransferError):
+    except MemoryError, TransferError:
         raise
     except Exception as error:
         raise TransferError(

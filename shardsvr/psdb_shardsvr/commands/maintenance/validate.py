@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import pairwise
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.int64 import Int64
 
@@ -45,7 +45,7 @@ _CACHED_KEYS_MIN: Final = 32
 _BATCH_BYTES: Final = 64 * 1024
 _ENTRIES_PER_DOCUMENT: Final = 4
 """This many index entries cost no more to check than one document."""
-_Entries: TypeAlias = list[bytes]
+type _Entries = list[bytes]
 
 _INCOMPATIBLE: Final = (
     ("background", "full"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import cache, partial
-from typing import Final, TypeVar
+from typing import Final
 
 from psdb_base.scheduling.pausing import pace
 from psdb_query.search.fulltext.analysis import light_stemmers, token_filters, tokenizers
@@ -20,8 +20,6 @@ from psdb_query.search.fulltext.analysis.tokenizers import TOKENIZERS
 from psdb_query.search.fulltext.analysis.tokens import Analyzer, TokenFilter
 from psdb_query.search.options import Options
 from psdb_query.text.languages import snowball_stemmer
-
-T = TypeVar("T")
 
 STANDARD: Final = Analyzer(
     "lucene.standard", tokenizers.standard, (LOWERCASE,), shortcut=tokenizers.lowercase_ascii_words
@@ -125,13 +123,13 @@ class Analyzers:
         return _BUILT_IN[name]()
 
 
-def _component(options: Options, table: Mapping[str, Callable[[Options], T]]) -> T:
+def _component[T](options: Options, table: Mapping[str, Callable[[Options], T]]) -> T:
     pace(_COMPONENT_STEPS)
     with options:
         return table[options.choice("type", table)](options)
 
 
-def _chain(
+def _chain[T](
     options: Options, name: str, table: Mapping[str, Callable[[Options], T]]
 ) -> tuple[T, ...]:
     listed = options.array(name, empty=True, limit=_FILTERS_MAX)

@@ -6,9 +6,9 @@ Lucene's analyzers for these languages use them, where `$text` uses Snowball's.
 from __future__ import annotations
 
 import re
-from typing import Final, TypeAlias
+from typing import Final
 
-_Rule: TypeAlias = tuple[int, str, str]
+type _Rule = tuple[int, str, str]
 
 
 def _rules(text: str) -> list[_Rule]:

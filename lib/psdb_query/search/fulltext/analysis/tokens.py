@@ -9,7 +9,6 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import islice
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -41,9 +40,9 @@ class OffsetMap(Struct, frozen=True):
         return self.source[at] + offset - self.filtered[at]
 
 
-Batches: TypeAlias = Iterator[list[Token]]
-CharFilter: TypeAlias = Callable[[str], Generator[list[Token], None, tuple[str, OffsetMap]]]
-Tokenizer: TypeAlias = Callable[[str], Batches]
+type Batches = Iterator[list[Token]]
+type CharFilter = Callable[[str], Generator[list[Token], None, tuple[str, OffsetMap]]]
+type Tokenizer = Callable[[str], Batches]
 
 
 class TokenFilter(Struct, frozen=True):

@@ -9,7 +9,7 @@ from typing import Final
 
 import regex
 
-SOURCE_DIGEST: Final = "ece2e63c1528"
+SOURCE_DIGEST: Final = "6b05df83ceac"
 """A digest of the code that turns documents into terms. A test fails until it is updated."""
 
 

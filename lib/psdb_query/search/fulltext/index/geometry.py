@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 from itertools import pairwise
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import paced
@@ -18,7 +18,7 @@ from psdb_query.search.arrays import Array
 from psdb_query.search.options import NUMBER_TYPES
 from psdb_query.search.slices import pace_elements
 
-Point: TypeAlias = tuple[float, float]
+type Point = tuple[float, float]
 
 _EARTH_MEAN_RADIUS_METERS: Final = 6_371_008.7714
 _PAIRS_PER_BLOCK: Final = 100_000
@@ -98,7 +98,7 @@ def _side(edges: Array, points: Array) -> Array:
     """Return 1 if a point is left of an edge, -1 if it is to the right, or else 0."""
     x1, y1, x2, y2 = edges
     cross = (x2 - x1) * (points[1] - y1) - (y2 - y1) * (points[0] - x1)
-    return np.where(np.abs(cross) <= 1e-12 * (np.abs(x2 - x1) + np.abs(y2 - y1)), 0, np.sign(cross))
+    return np.where(np.abs(cross) <= 1e-12 * (np.abs(x2 - x1) + np.abs(y2 - y1)), 0, np.sign(cross))  # type: ignore[no-any-return]
 
 
 def _on_edge(edges: Array, points: Array) -> Array:

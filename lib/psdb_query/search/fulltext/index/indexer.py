@@ -27,7 +27,7 @@ from psdb_query.search.fulltext.index.mappings import (
     flattened,
 )
 from psdb_query.search.segments.builders import (
-    B,
+    ColumnBuilder,
     IntegerBuilder,
     KeywordBuilder,
     NumberBuilder,
@@ -94,7 +94,7 @@ class Indexer:
         """Raises ExpansionError."""
         self._fields(level, doc, level.mapping, level.prefix, document)
 
-    def _column(self, level: Level, path: str, kind: str, create: type[B]) -> B:
+    def _column[B: ColumnBuilder](self, level: Level, path: str, kind: str, create: type[B]) -> B:
         return self._builder.column(level.number, path, kind, create)
 
     def _fields(

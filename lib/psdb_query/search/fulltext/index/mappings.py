@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -105,7 +105,7 @@ class DocumentType(Struct, frozen=True):
                 yield from types["document"].embedded(f"{prefix}{name}.")
 
 
-FieldTypes: TypeAlias = Mapping[str, Any]
+type FieldTypes = Mapping[str, Any]
 """The types of one field by name. The name determines the class of the value."""
 
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeAlias
+from typing import Any
 
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_query.search.options import Options
 
-_Tree: TypeAlias = "dict[str, _Tree | None]"
+type _Tree = dict[str, _Tree | None]
 """Paths by component. None marks the end of a path."""
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TypeAlias
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
@@ -12,7 +11,7 @@ from psdb_query.search.fulltext.analysis.tokens import Analyzer, Token
 from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
 
-Words: TypeAlias = tuple[str, ...]
+type Words = tuple[str, ...]
 
 
 class Synonyms:

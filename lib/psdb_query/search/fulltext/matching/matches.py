@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, SupportsFloat, TypeAlias
+from typing import Final, SupportsFloat
 
 from msgspec import Struct
 
@@ -11,7 +11,7 @@ from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
 from psdb_query.search.arrays import Array
 
-Explain: TypeAlias = Callable[[int], Document]
+type Explain = Callable[[int], Document]
 
 _SCORE_MAX: Final = float(np.finfo(np.float32).max)
 
@@ -44,7 +44,9 @@ class Matches(Struct, frozen=True):
     def select(self, kept: Array) -> Matches:
         """Return the matches at which a mask is set."""
         indexes, explain = np.flatnonzero(kept), self.explain
-        return Matches(self.docs[indexes], self.scores[indexes], lambda at: explain(indexes[at]))
+        return Matches(
+            self.docs[indexes], self.scores[indexes], lambda at: explain(int(indexes[at]))
+        )
 
     def rescored(self, scores: Array, description: str) -> Matches:
         """Return the same documents with scores that are derived from the current ones."""

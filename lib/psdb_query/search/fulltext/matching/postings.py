@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import pace
@@ -19,7 +19,7 @@ POSITION_BITS: Final = 32
 intersection of shifted occurrences."""
 POSITION_MASK: Final = (1 << POSITION_BITS) - 1
 
-_Ranges: TypeAlias = list[tuple[Placed, int, int]]
+type _Ranges = list[tuple[Placed, int, int]]
 """Ranges of the dictionaries of some segments, in the order of the segments."""
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.numpy_import import np
 from psdb_query.search.arrays import Array, runs
@@ -12,8 +12,8 @@ from psdb_query.search.fulltext.matching.searcher import Searcher
 from psdb_query.search.options import Options
 from psdb_query.search.slices import pace_elements
 
-Rescore: TypeAlias = Callable[[Searcher, Matches], Matches]
-_Expression: TypeAlias = Callable[[Searcher, Matches], Array]
+type Rescore = Callable[[Searcher, Matches], Matches]
+type _Expression = Callable[[Searcher, Matches], Array]
 
 _EXPRESSIONS: Final = ("add", "constant", "gauss", "log", "log1p", "multiply", "path", "score")
 _EXPRESSION_NODES_MAX: Final = 100

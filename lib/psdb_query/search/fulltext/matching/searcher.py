@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from itertools import chain, islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -30,7 +30,7 @@ from psdb_query.search.slices import pace_elements
 CLAUSES_MAX: Final = 1024
 _SPARSE_RATIO: Final = 16
 
-Operator: TypeAlias = "Callable[[Searcher], Matches]"
+type Operator = Callable[[Searcher], Matches]
 
 
 class Phrase(Struct, frozen=True):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
@@ -15,7 +15,7 @@ from psdb_query.search.fulltext.matching.searcher import Operator, Searcher
 from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
 
-ParseOperator: TypeAlias = Callable[[Options], Operator]
+type ParseOperator = Callable[[Options], Operator]
 """Parses a document that holds exactly one operator."""
 
 _OCCURRENCES: Final = ("must", "filter", "should", "mustNot")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import pace
@@ -22,8 +22,8 @@ from psdb_query.search.fulltext.operators.text import analyze, as_phrase, word_c
 from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
 
-_Clause: TypeAlias = Callable[[], Matches]
-_Node: TypeAlias = Callable[[Searcher], _Clause | None]
+type _Clause = Callable[[], Matches]
+type _Node = Callable[[Searcher], _Clause | None]
 """Prepares a clause. It returns None if only stop words are left, which drops the clause."""
 
 _DEPTH_MAX: Final = 50

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import pace
@@ -15,11 +15,11 @@ from psdb_query.search.fulltext.matching.searcher import Operator, Searcher, che
 from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
 
-_Span: TypeAlias = tuple[int, int, int]
+type _Span = tuple[int, int, int]
 """The first position, the position after the last, and the number of unmatched positions."""
 
-_Positions: TypeAlias = dict[str, list[int]]
-_Find: TypeAlias = Callable[[_Positions, Callable[[int], None]], list[_Span]]
+type _Positions = dict[str, list[int]]
+type _Find = Callable[[_Positions, Callable[[int], None]], list[_Span]]
 """Returns the sorted spans in one document, and reports its steps to a callback."""
 
 _STEPS_PER_DOCUMENT_MAX: Final = 1_000_000

@@ -6,7 +6,7 @@ import heapq
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from bson.int64 import Int64
 from msgspec import Struct
@@ -122,7 +122,7 @@ class RangeFacet(_Facet, frozen=True):
         ]
 
 
-Facet: TypeAlias = StringFacet | RangeFacet
+type Facet = StringFacet | RangeFacet
 
 
 def parse_facets(options: Options) -> dict[str, Facet]:

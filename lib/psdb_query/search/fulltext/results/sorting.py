@@ -101,7 +101,7 @@ def parse_token(options: Options, name: str, keys: tuple[SortKey, ...]) -> Posit
     token = options.string(name)
     try:
         fields = bson_codec.decode(base64.b64decode(token.encode(), validate=True))
-    except (binascii.Error, MongoError):
+    except binascii.Error, MongoError:
         fields = {}
     if [type(fields.get(field)) for field in "vkes"] != [list, Int64, int, str]:
         raise options.error("is not a valid searchSequenceToken", name)
