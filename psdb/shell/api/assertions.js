@@ -9,7 +9,7 @@ const comparison = (operator, holds) => (actual, expected, message) => {
   if (message instanceof Error) throw message;
   const fields = { generatedMessage: !message, code: "ERR_ASSERTION", actual, expected, operator };
   message ??= `the assertion has failed: ${inspect(actual)} ${operator} ${inspect(expected)}`;
-  throw namedError("AssertionError", message, fields);
+  throw namedError("AssertionError", message, { ...fields, diff: "simple" });
 };
 
 const isEqual = (first, second) => first == second || Object.is(first, second);

@@ -4,6 +4,7 @@
 // to or from daylight saving time. The host therefore does both; see `psdb/tools/dates.py`.
 
 const host = require("host");
+const { refusingMissing } = require("refusals");
 
 const fromLocal = (time) => (isNaN(time) ? NaN : host.call("from_local_time", { time }));
 
@@ -22,6 +23,7 @@ exports.Date = new Proxy(Date, {
 });
 Date.parse = parse;
 Date.prototype.constructor = exports.Date;
+refusingMissing("date", Date.prototype);
 
 for (const unit of ["FullYear", "Month", "Date", "Hours", "Minutes", "Seconds", "Milliseconds"]) {
   Date.prototype[`set${unit}`] = function (...parts) {

@@ -1,10 +1,11 @@
-// The properties that mongosh 2.12 has and this shell lacks. `Long` is a class, and `Long()` an
-// instance. tests/e2e/shell/test_shell_against_mongosh.py reports any name that is absent here.
+// The properties that mongosh 2.14 has on Node 26, and this shell lacks. `Long` is a class, and
+// `Long()` an instance. tests/e2e/shell/test_shell_against_mongosh.py reports any absent name.
 
 // Methods and objects. Using one is refused.
 exports.MISSING = {
-  assert: `AssertionError CallTracker deepEqual deepStrictEqual doesNotMatch doesNotReject
-    doesNotThrow fail ifError match notDeepEqual notDeepStrictEqual rejects strict throws`,
+  assert: `Assert AssertionError CallTracker deepEqual deepStrictEqual doesNotMatch doesNotReject
+    doesNotThrow fail ifError match notDeepEqual notDeepStrictEqual partialDeepStrictEqual rejects
+    strict throws`,
   Binary: `fromBits`,
   "Binary()": `put read toBits toFloat32Array toInt8Array toPackedBits value write`,
   BSONRegExp: `parseOptions`,
@@ -40,6 +41,7 @@ exports.MISSING = {
     publicEncrypt randomFill randomFillSync randomInt scrypt scryptSync secureHeapUsed
     setEngine setFips sign subtle timingSafeEqual verify webcrypto`,
   cursor: `addOption disableBlockWarnings help maxAwaitTimeMS oplogReplay tailable`,
+  date: `toTemporalInstant`,
   db: `commandHelp createEncryptedCollection getLastError getLastErrorObj getLogComponents
     getReplicationInfo help listCommands printCollectionStats printReplicationInfo
     printSecondaryReplicationInfo printShardingStatus serverBits setSecondaryOk sql watch`,
@@ -47,30 +49,33 @@ exports.MISSING = {
   Double: `fromString`,
   EJSON: `help`,
   "explain()": `getCollection getVerbosity help mapReduce setVerbosity`,
-  fs: `Dir Dirent FileReadStream FileWriteStream ReadStream Stats WriteStream access accessSync
-    appendFile chmod chmodSync chown chownSync close closeSync copyFile copyFileSync cp cpSync
-    createReadStream createWriteStream exists fchmod fchmodSync fchown fchownSync fdatasync
+  fs: `Dir Dirent FileReadStream FileWriteStream ReadStream Stats Utf8Stream WriteStream access
+    accessSync appendFile chmod chmodSync chown chownSync close closeSync copyFile copyFileSync cp
+    cpSync createReadStream createWriteStream exists fchmod fchmodSync fchown fchownSync fdatasync
     fdatasyncSync fstat fstatSync fsync fsyncSync ftruncate ftruncateSync futimes futimesSync glob
     globSync lchown lchownSync link linkSync lstat lstatSync lutimes lutimesSync mkdir mkdtemp
-    mkdtempSync open openAsBlob openSync opendir opendirSync promises read readFile readSync readdir
-    readlink readlinkSync readv readvSync realpath realpathSync rename renameSync rm rmSync rmdir
-    rmdirSync stat statfs statfsSync symlink symlinkSync truncate truncateSync unlink unlinkSync
-    unwatchFile utimes utimesSync watch watchFile write writeFile writeSync writev writevSync`,
+    mkdtempDisposableSync mkdtempSync mkstemp mkstempSync open openAsBlob openAsBlobSync openSync
+    opendir opendirSync promises read readFile readSync readdir readlink readlinkSync readv
+    readvSync realpath realpathSync rename renameSync rm rmSync rmdir rmdirSync stat statfs
+    statfsSync symlink symlinkSync truncate truncateSync unlink unlinkSync unwatchFile utimes
+    utimesSync watch watchFile write writeFile writeSync writev writevSync`,
   globalThis: `AbortController AbortSignal Blob BroadcastChannel Buffer ByteLengthQueuingStrategy
-    CompressionStream CountQueuingStrategy Crypto CryptoKey CustomEvent DBQuery DecompressionStream
-    Event EventTarget File FormData Headers Intl LegacyCSharpUUID LegacyJavaUUID LegacyPythonUUID
-    MessageChannel MessageEvent MessagePort Navigator Performance PerformanceEntry PerformanceMark
-    PerformanceMeasure PerformanceObserver PerformanceObserverEntryList PerformanceResourceTiming
+    CloseEvent CompressionStream CountQueuingStrategy Crypto CryptoKey CustomEvent DBQuery
+    DecompressionStream ErrorEvent Event EventTarget File FormData Headers Intl LegacyCSharpUUID
+    LegacyJavaUUID LegacyPythonUUID MessageChannel MessageEvent MessagePort Navigator Performance
+    PerformanceEntry PerformanceMark PerformanceMeasure PerformanceObserver
+    PerformanceObserverEntryList PerformanceResourceTiming QuotaExceededError
     ReadableByteStreamController ReadableStream ReadableStreamBYOBReader ReadableStreamBYOBRequest
-    ReadableStreamDefaultController ReadableStreamDefaultReader Request Response SubtleCrypto
-    TextDecoder TextDecoderStream TextEncoder TextEncoderStream TransformStream
-    TransformStreamDefaultController URL URLSearchParams WebAssembly WebSocket WritableStream
-    WritableStreamDefaultController WritableStreamDefaultWriter async_hooks buffer buildInfo
-    child_process clearImmediate clearInterval cls cluster config constants convertShardKeyToHashed
-    dgram diagnostics_channel dns domain edit enableTelemetry events fetch help history http http2
-    https inspector isInteractive it log module navigator net os path perf_hooks punycode
-    querystring readline repl setImmediate setInterval show snippet sp stream string_decoder sys
-    timers tls trace_events tty url util v8 version vm wasi worker_threads zlib`,
+    ReadableStreamDefaultController ReadableStreamDefaultReader Request Response Storage
+    SubtleCrypto Temporal TextDecoder TextDecoderStream TextEncoder TextEncoderStream
+    TransformStream TransformStreamDefaultController URL URLPattern URLSearchParams WebAssembly
+    WebSocket WritableStream WritableStreamDefaultController WritableStreamDefaultWriter async_hooks
+    buffer buildInfo child_process clearImmediate clearInterval cls cluster config constants
+    convertShardKeyToHashed dgram diagnostics_channel dns domain edit enableTelemetry events fetch
+    help history http http2 https inspector isInteractive it log module navigator net os path
+    perf_hooks punycode querystring readline repl sessionStorage setImmediate setInterval show
+    snippet sp stream string_decoder sys timers tls trace_events tty url util v8 version vm wasi
+    worker_threads zlib`,
   Int32: `fromString`,
   Long: `fromBytes fromBytesBE fromBytesLE fromStringStrict`,
   "Long()": `and comp div eq eqz ge getHighBitsUnsigned getLowBitsUnsigned getNumBitsAbs
@@ -88,15 +93,15 @@ exports.MISSING = {
     eventLoopUtilization getEntries getEntriesByName getEntriesByType mark markResourceTiming
     measure nodeTiming onresourcetimingbufferfull removeEventListener setResourceTimingBufferSize
     timerify toJSON`,
-  process: `abort addListener allowedNodeEnvironmentFlags assert availableMemory binding chdir
-    config constrainedMemory cpuUsage cwd dlopen domain emit emitWarning eventNames execArgv
-    features getActiveResourcesInfo getBuiltinModule getMaxListeners getegid geteuid getgid
-    getgroups getuid hasUncaughtExceptionCaptureCallback hrtime initgroups kill listenerCount
-    listeners loadEnvFile mainModule memoryUsage moduleLoadList nextTick off on once openStdin
-    prependListener prependOnceListener rawListeners reallyExit release removeAllListeners
-    removeListener report resourceUsage setMaxListeners setSourceMapsEnabled
-    setUncaughtExceptionCaptureCallback setegid seteuid setgid setgroups setuid stderr stdin umask
-    uptime versions`,
+  process: `abort addListener addUncaughtExceptionCaptureCallback allowedNodeEnvironmentFlags assert
+    availableMemory binding chdir config constrainedMemory cpuUsage cwd dlopen domain emit
+    emitWarning eventNames execArgv execve features finalization getActiveResourcesInfo
+    getBuiltinModule getMaxListeners getegid geteuid getgid getgroups getuid
+    hasUncaughtExceptionCaptureCallback hrtime initgroups kill listenerCount listeners loadEnvFile
+    mainModule memoryUsage moduleLoadList nextTick off on once openStdin prependListener
+    prependOnceListener rawListeners reallyExit ref release removeAllListeners removeListener report
+    resourceUsage setMaxListeners setSourceMapsEnabled setUncaughtExceptionCaptureCallback setegid
+    seteuid setgid setgroups setuid stderr stdin threadCpuUsage umask unref uptime versions`,
   "process.stdout": `addListener clearLine clearScreenDown cork cursorTo destroy destroySoon emit
     end eventNames getMaxListeners listenerCount listeners moveCursor off on once pipe
     prependListener prependOnceListener rawListeners removeAllListeners removeListener
@@ -127,7 +132,7 @@ exports.CONSTANTS = {
   "process.stdout": `autoClose closed destroyed errored fd readable writable writableAborted
     writableCorked writableEnded writableFinished writableHighWaterMark writableLength
     writableNeedDrain writableObjectMode`,
-  Stats: `birthtime birthtimeMs`,
+  Stats: `atimeInstant birthtime birthtimeInstant birthtimeMs ctimeInstant mtimeInstant`,
   Timestamp: `MAX_VALUE`,
 };
 
