@@ -1,6 +1,6 @@
 """Load sample data into a running PSDB: US ZIP codes and the countries of the world.
 
-The ZIP codes come from the PyPI package `zipcodes` (42,789 records). The countries come from the
+The ZIP codes come from the PyPI package `zipcodes` (42,788 records). The countries come from the
 npm package `world-countries` (250 records), which `bash tests/tools.sh` installs. Each run replaces
 both collections.
 

@@ -1,6 +1,6 @@
 r"""Sums `shop.orders` by customer with Apache Spark, and writes the result to `shop.totals`.
 
-spark-submit --packages org.mongodb.spark:mongo-spark-connector_2.12:10.5.0 \
+spark-submit --packages org.mongodb.spark:mongo-spark-connector_2.13:10.5.0 \
         examples/spark.py mongodb://127.0.0.1:27017
 """
 

@@ -25,7 +25,6 @@ import warnings
 from collections.abc import AsyncIterator, Generator, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
-from weakref import WeakKeyDictionary
 
 import pytest
 
@@ -97,12 +96,11 @@ class _Run:
                 host.undo(undos)
 
 
-# pytest's own `Config.stash` is missing before version 7, where this module must load too.
-_RUNS: Final[WeakKeyDictionary[pytest.Config, _Run]] = WeakKeyDictionary()
+_RUN: Final = pytest.StashKey[_Run]()
 
 
 def _run_of(config: pytest.Config) -> _Run:
-    return _RUNS.get(config) or _RUNS.setdefault(config, _Run())
+    return config.stash.get(_RUN, None) or config.stash.setdefault(_RUN, _Run())
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -16,8 +16,8 @@ from support.sources import ROOT
 @pytest.mark.timeout(900)
 def test_spark_reads_each_chunk_as_a_partition(tmp_path):
     require("java")
-    jars = java_packages("org.mongodb.spark", "mongo-spark-connector_2.12", "10.5.0").glob("*.jar")
-    home = python_packages("pyspark==3.5.6") / "pyspark"
+    jars = java_packages("org.mongodb.spark", "mongo-spark-connector_2.13", "10.5.0").glob("*.jar")
+    home = python_packages("pyspark==4.3.0") / "pyspark"
     with ShardedCluster(shards=2) as server, MongoClient(server.uri) as client:
         command, shop = client.admin.command, client.shop
         command("balancerStop")

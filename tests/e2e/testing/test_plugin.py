@@ -178,13 +178,12 @@ def test_a_long_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.external
-def test_pytest_6(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for requirement in ("pytest==6.2.5", "pluggy==0.13.1"):
-        monkeypatch.setenv("PYTHONPATH", str(python_packages(requirement)), prepend=":")
-    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")  # the other plugins need pytest 7
+def test_pytest_7(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONPATH", str(python_packages("pytest==7.4.4")), prepend=":")
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")  # the other plugins need pytest 8
     tests = (
         "import pytest\n"
-        "def test_other(): assert pytest.__version__ == '6.2.5'\n"
+        "def test_other(): assert pytest.__version__ == '7.4.4'\n"
         "def test_it(mongo_db): mongo_db.c.insert_one({})"
     )
     flags = ("-p", "psdb.pytest_plugin", "--psdb-deployment=standalone")
