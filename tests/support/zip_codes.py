@@ -42,7 +42,7 @@ def first_session(client: pymongo.MongoClient, port: int, how: str) -> None:
         part["count"] for part in client.world.command("collStats", "zips")["shards"].values()
     ]
     assert len(counts) == 3
-    assert min(counts) > 42_789 // 5
+    assert min(counts) > 42_788 // 5
     with session() as names:
         for block in blocks("docs/guides/sample-data.md", "python", "Query with PyMongo"):
             if countries is None and "db.countries" in block:

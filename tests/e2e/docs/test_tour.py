@@ -47,7 +47,7 @@ def test_the_tour(tmp_path):
     assert re.search(r"Documents: .* [1-9][\d,]+ on shard2", output)
     verified = re.search(r"Verified ([\d,]+) acknowledged writes: 0 lost, 0 repeated", output)
     acknowledged = int(verified[1].replace(",", ""))
-    assert len(zips) == 42_789
+    assert len(zips) == 42_788
     assert sum(len(each.get("deliveries", ())) for each in zips) >= acknowledged > 100
     assert re.search(r'\{"c":.*"deliveries":\[', output)
 

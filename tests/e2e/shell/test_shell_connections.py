@@ -21,7 +21,7 @@ def test_one_address_is_a_direct_connection(tmp_path):
             assert '"isWritablePrimary": false' in shell(target, text="db.hello()").stdout
         done = shell(f"mongodb://{address}/?replicaSet=rs0&serverSelectionTimeoutMS=100")
         assert "cannot reach the server" in done.stderr
-        assert "nonsense" in shell(f"mongodb://{address}/?nonsense=1").stderr
+        assert "Unknown option" in shell(f"mongodb://{address}/?nonsense=1").stderr
 
 
 def value(*words):

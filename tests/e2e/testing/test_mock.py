@@ -249,6 +249,7 @@ with patch("subprocess.Popen"):
     client = mock.MongoClient()
 client.shop.orders.insert_one({"_id": 1})
 if hasattr(os, "fork"):
+    warnings.filterwarnings("ignore", ".*is multi-threaded", module="__main__")  # as any client is
     if not os.fork():
         warnings.simplefilter("ignore")  # about what it has inherited
         assert mock.MongoClient().shop.orders.count_documents({}) == 0
