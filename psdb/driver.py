@@ -45,4 +45,4 @@ else:
         for found in client_classes():
             if found.__name__ == name:
                 return subclass(name, __name__, found, Own)
-        raise AttributeError(f"this version of PyMongo has no {name}")
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -7,9 +7,16 @@ const { refusingMissing } = require("refusals");
 const comparison = (operator, holds) => (actual, expected, message) => {
   if (holds(actual, expected)) return;
   if (message instanceof Error) throw message;
-  const fields = { generatedMessage: !message, code: "ERR_ASSERTION", actual, expected, operator };
+  const fields = {
+    generatedMessage: !message,
+    code: "ERR_ASSERTION",
+    actual,
+    expected,
+    operator,
+    diff: "simple",
+  };
   message ??= `the assertion has failed: ${inspect(actual)} ${operator} ${inspect(expected)}`;
-  throw namedError("AssertionError", message, { ...fields, diff: "simple" });
+  throw namedError("AssertionError", message, fields);
 };
 
 const isEqual = (first, second) => first == second || Object.is(first, second);
