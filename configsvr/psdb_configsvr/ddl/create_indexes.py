@@ -7,7 +7,8 @@ changed.
 
 1. `build` sends the command to the current owners, until all have the indexes or one refuses. A
    shard that is down is waited for, because it may have begun.
-2. `rollback` drops what a refused command has left on some shards, under the lock.
+2. `rollback` drops what a refused command has left on some shards, under the lock. That also aborts
+   the build of another command for the same index, which therefore starts over.
 """
 
 from __future__ import annotations
@@ -46,6 +47,9 @@ class IndexBuild(Coordinator[ClusterContext]):
 
     _refusal: MongoError | None = None
     _failing_since: float | None = None
+    is_rolling_back = False
+    saw_rollback = False
+    """Whether another build's rollback has ended since this one last sent its command."""
 
     async def begin(self) -> bool:
         """Find the new indexes. One in which the shards differed beforehand is left as it is."""
@@ -96,7 +100,10 @@ class IndexBuild(Coordinator[ClusterContext]):
             state = {"_id": chunk_map.ns, "uuid": chunk_map.row["uuid"], "partial": True}
             state["command"] = bson_codec.encode(command)
             # Not `execute`: a running drop has chosen its indexes before this build ended.
+            self.is_rolling_back = True
             await shield(self.service.start(alter.ALTER, self.context, state).answer)
+            for other in self._builds_of_collection():
+                other.saw_rollback = True
         await self.finish()
         self.fail(self._refusal or self._stale())
 
@@ -109,6 +116,7 @@ class IndexBuild(Coordinator[ClusterContext]):
             repeated |= {Code.COLLECTION_UUID_MISMATCH}
         owners, shards = chunk_map.owners, sorted(alter.recipients(self.context, chunk_map))
         sent = (alter.send(self.context, chunk_map, shard, command) for shard in shards)
+        self.saw_rollback = False
         outcomes = await asyncio.gather(*sent, return_exceptions=True)
         replies, refusal = {}, None
         for shard, outcome in zip(shards, outcomes, strict=True):
@@ -119,9 +127,14 @@ class IndexBuild(Coordinator[ClusterContext]):
             elif shard in owners:  # another shard adopts the indexes when it gets a chunk
                 if outcome.code in repeated:
                     raise outcome
+                if outcome.code == Code.INDEX_BUILD_ABORTED and self._has_met_rollback():
+                    raise self._stale()
                 refusal = refusal or outcome
         self._refusal = refusal
         return replies
+
+    def _has_met_rollback(self) -> bool:
+        return self.saw_rollback or any(one.is_rolling_back for one in self._builds_of_collection())
 
     async def _is_built(self, ns: str) -> bool:
         """Return whether all owners have the indexes. Raises if the name has changed."""
@@ -164,10 +177,13 @@ class IndexBuild(Coordinator[ClusterContext]):
         specs = bson_codec.decode(self.document["command"]).get("indexes")
         return [spec for spec in specs if type(spec) is dict] if type(specs) is list else []
 
+    def _builds_of_collection(self) -> list[IndexBuild]:
+        builds = [one for one in self.service.running if isinstance(one, IndexBuild)]
+        return [one for one in builds if one.document["uuid"] == self.document["uuid"]]
+
     def _new_in_other_builds(self) -> set[str]:
-        states = [one.document for one in self.service.running if one.kind is self.kind]
-        same = [state for state in states if state["uuid"] == self.document["uuid"]]
-        return {name for state in same for name in state.get("new", ())}
+        states = [one.document for one in self._builds_of_collection()]
+        return {name for state in states for name in state.get("new", ())}
 
     def _stale(self) -> MongoError:
         """Return the error on which the router starts over."""
