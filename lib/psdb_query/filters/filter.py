@@ -157,11 +157,17 @@ class Filter:
         def tested(node: tree.Text) -> tree.Node:
             return replace(node, test=test, reads=reads)
 
-        return Filter(self.spec, _replaced(self.tree, tree.Text, tested), self._ctx)
+        return self._with_tree(_replaced(self.after_guard.tree, tree.Text, tested))
 
     def answered_by_index(self) -> Filter:
         """Return a copy without the `$text` or `$near` condition, which an index has satisfied."""
-        return Filter(self.spec, _replaced(self.tree, _INDEX_ONLY_NODES, _always), self._ctx)
+        return self._with_tree(_replaced(self.after_guard.tree, _INDEX_ONLY_NODES, _always))
+
+    def _with_tree(self, node: tree.Node) -> Filter:
+        """Return a filter with other conditions before the same guard."""
+        other = Filter(self.spec, node, self._ctx)
+        rule = None if self._unguarded is None else self.guard
+        return other if rule is None else other.guarded(rule)
 
     @property
     def paths(self) -> frozenset[str]:
@@ -197,9 +203,10 @@ class Filter:
 
         It also lacks the conditions that can fail and follow a script, which may protect them.
         """
-        leading = takewhile(lambda node: not _is_deferred(node), conjuncts(self.tree))
-        plain = tuple(_plain_parts(self.tree, env, set(map(id, leading))))
-        return Filter(self.spec, plain[0] if len(plain) == 1 else tree.And(plain), self._ctx)
+        own = self.after_guard.tree
+        leading = takewhile(lambda node: not _is_deferred(node), conjuncts(own))
+        plain = tuple(_plain_parts(own, env, set(map(id, leading))))
+        return self._with_tree(plain[0] if len(plain) == 1 else tree.And(plain))
 
     def guarded(self, rule: tree.GuardRule) -> Filter:
         """Return the conjunction of this filter and a server-imposed condition."""

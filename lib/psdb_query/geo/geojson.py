@@ -363,6 +363,17 @@ def parse_geometry(shape: Any) -> Geometry:
     return reader(shape)
 
 
+def usual_point(value: Any) -> Vector | None:
+    """Parse the most common stored geometry, a GeoJSON point of two doubles, or return None."""
+    if value.__class__ is not dict or len(value) != 2:
+        return None
+    kind, pair = value.get("type"), value.get("coordinates")
+    if type(kind) is not str or kind != "Point" or pair.__class__ is not list or len(pair) != 2:
+        return None
+    x, y = pair
+    return sphere.from_degrees(x, y) if type(x) is type(y) is float and on_sphere(x, y) else None
+
+
 def parse_stored(value: Any, *, may_cross: bool = False) -> Geometry | None:
     """Parse a stored value as GeoJSON or a legacy point. Return None if it is neither.
 

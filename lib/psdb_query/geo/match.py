@@ -11,10 +11,10 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_query.filters.traverse import Test, match_path
-from psdb_query.geo.geojson import has_valid_rings, on_sphere, parse_stored
+from psdb_query.geo.geojson import has_valid_rings, parse_stored, usual_point
 from psdb_query.geo.regions import Cap, NearPoint, Region
 from psdb_query.geo.shapes import Geometry
-from psdb_query.geo.sphere import Vector, angle, from_degrees
+from psdb_query.geo.sphere import angle
 from psdb_query.geo.stored_shapes import SHAPE_CACHE
 
 
@@ -42,7 +42,7 @@ def intersects(region: Region) -> Test:
 def _on_sphere(value: Any, relation: Callable[[Geometry], bool]) -> bool:
     if value.__class__ is not list and value.__class__ is not dict:
         return False
-    if point := _usual_point(value):
+    if point := usual_point(value):
         return relation(Geometry((point,)))
     shape = _shape_of(value)
     # A stored polygon with strict winding order never matches, nor does an out-of-range pair.
@@ -80,24 +80,13 @@ def distance_of_value(near: NearPoint) -> Callable[[Any], float | None]:
     def distance(value: Any) -> float | None:
         if value.__class__ is not list and value.__class__ is not dict:
             return None
-        if near.point is not None and (point := _usual_point(value)):
+        if near.point is not None and (point := usual_point(value)):
             return near.distance_of_angle(angle(near.point, point))
         if (geometry := (shape := _shape_of(value)).geometry) is None or geometry.strict:
             return None
         return near.distance(geometry) if shape.is_valid(value) else None
 
     return distance
-
-
-def _usual_point(value: Any) -> Vector | None:
-    """Parse the most common stored geometry, a GeoJSON point of two doubles, or return None."""
-    if value.__class__ is not dict or len(value) != 2:
-        return None
-    kind, pair = value.get("type"), value.get("coordinates")
-    if type(kind) is not str or kind != "Point" or pair.__class__ is not list or len(pair) != 2:
-        return None
-    x, y = pair
-    return from_degrees(x, y) if type(x) is type(y) is float and on_sphere(x, y) else None
 
 
 def nearest_in_document(

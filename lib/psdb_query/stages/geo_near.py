@@ -27,7 +27,7 @@ from psdb_query.stages.model import (
     modified_by_setting,
 )
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.spilling import ExternalSort, Record
+from psdb_query.stages.spilling import ExternalSort
 from psdb_query.stages.streaming.match import MatchStage, match_stage
 from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
 from psdb_query.stages.streaming.unwind import set_at
@@ -104,8 +104,8 @@ class GeoNearStage(Stage):
             async for batch in source:
                 await run.ports.yield_point(len(batch))
                 near = batch if self.match is None else self.match.transform(batch, run.env)
-                records = [record for doc in near if (record := measure(doc)) is not None]
-                await found.add(records, run.size_of(near))
+                keyed = [(order.key(record["distance"]), record) for record in measure(near)]
+                await found.add(keyed, run.size_of(near))
             async for records in found.sorted():
                 yield self.results(record for _, record in records)
         finally:
@@ -117,9 +117,8 @@ class GeoNearStage(Stage):
         """Add distances to documents that the source has already filtered and sorted."""
         async for batch in source:
             await run.ports.yield_point(len(batch))
-            records = [record for doc in batch if (record := measure(doc)) is not None]
-            if records:
-                yield self.results(record for _, record in records)
+            if records := measure(batch):
+                yield self.results(records)
 
     def point(self, env: Env) -> NearPoint:
         """Evaluate the query point and the distance limits, which may refer to variables."""
@@ -188,17 +187,17 @@ class GeoNearStage(Stage):
 
 
 class _DistanceRecorder:
-    """Builds a document's sort record from its nearest geometry; None if none is in range."""
+    """Builds a record with the nearest geometry of each document that has one in range."""
 
     def __init__(self, key: str, near: NearPoint) -> None:
         self._nearest = nearest_in_document(key, near)
 
-    def __call__(self, doc: Document) -> Record | None:
-        found = self._nearest(doc)
-        if found is None:
-            return None
-        record = {"distance": found[0], "doc": doc, "location": found[1]}
-        return order.key(found[0]), record
+    def __call__(self, documents: Iterable[Document]) -> list[Document]:
+        return [
+            {"distance": found[0], "doc": doc, "location": found[1]}
+            for doc in documents
+            if (found := self._nearest(doc)) is not None
+        ]
 
 
 class _MergeStage(Stage):

@@ -15,7 +15,6 @@ from typing import Final, cast
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode_all, decode_all_plain
 from psdb_base.errors import Code, MongoError
-from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.batching import cache_sized
 from psdb_base.scheduling.pausing import (
     BYTES_PER_STEP,
@@ -29,22 +28,21 @@ from psdb_base.scheduling.pausing import (
     yield_point,
 )
 from psdb_query.bounds.ranges import PREFIX_END
-from psdb_store import columns
 from psdb_store.indexes.btree import EntrySorter
-from psdb_store.indexes.index import Index, duplicate_key_error, indexed_fields
+from psdb_store.indexes.index import Index, duplicate_key_error, key_fields_of
 from psdb_store.indexes.maintenance import checked_keys
 from psdb_store.pages.tables import PagedRecords, TreeIds, id_entries
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import DOCUMENT_CACHE, narrowed, peek_all
+from psdb_store.records.field_reader import excerpts_of
+from psdb_store.records.record import DOCUMENT_CACHE, peek_all
 
 _EXCERPT_SLICES: Final = 3
 """A batch of a large collection has this many slices, to spread the cost of NumPy calls."""
-_COSTLY_PIECES: Final = 16
-"""The pieces of a batch if whole documents are indexed, whose words or paths take long."""
+_KEY_STEPS: Final = 20
+"""The steps of computing one document's keys by themselves, apart from its words or arrays."""
 _LONG_RECORDS: Final = 16
 """If a paged batch has long documents, this many are read at once. All might exceed the cache."""
 _SCAN_SHARE: Final = 0.7
-_VECTORIZED_MIN: Final = 64
 _EXCERPT_DIVISOR: Final = 24
 """A large collection is scanned in larger pieces, because only the indexed fields are decoded."""
 type Progress = Callable[[int, int], None] | None
@@ -68,15 +66,13 @@ async def build(
         c.building[index.name] = index
     c.index_list_changed()
     runs, done = [_new_runs(c) for _ in indexes], 0
-    has_excerpts = indexed_fields(indexes) is not None
-    step = max(1, slice_documents // _COSTLY_PIECES)
-    slices = _EXCERPT_SLICES if has_excerpts and _reads_bson(c) else 1
+    fields = key_fields_of(indexes)
+    slices = _EXCERPT_SLICES if fields is not None and _reads_bson(c) else 1
     after, size = None, slice_documents * slices
     try:
         while rids := next(c.rid_slices(after, size), None):
             after = rids[-1]
-            steps = (rids[start : start + step] for start in range(0, len(rids), step))
-            for batch in _pieces(c, rids) if has_excerpts else steps:
+            for batch in _pieces(c, rids, fields):
                 done += await hosted_for_all(_collect(runs, indexes, c, batch))
                 await end_step()
         for index, collected in zip(indexes, runs, strict=True):
@@ -129,10 +125,11 @@ def _new_runs(c: Collection) -> EntrySorter:
     return EntrySorter(None if c.pages is None else c.pages.spill)
 
 
-def _pieces(c: Collection, rids: Sequence[int]) -> Iterator[list[int]]:
+def _pieces(c: Collection, rids: Sequence[int], fields: list[str] | None) -> Iterator[list[int]]:
     """Split record ids into pieces that are decoded together, assuming the average size."""
     size = len(rids) * c.data_size_bytes // max(c.count, 1)
-    return cache_sized(list(rids), size // _EXCERPT_DIVISOR if _reads_bson(c) else size)
+    has_excerpts = fields is not None and _reads_bson(c)
+    return cache_sized(list(rids), size // _EXCERPT_DIVISOR if has_excerpts else size)
 
 
 def _reads_bson(c: Collection) -> bool:
@@ -179,11 +176,7 @@ def _short_documents(
     raws: list[bytes], fields: list[str] | None, *, is_plain: bool
 ) -> list[Document] | None:
     """Decode at least `fields` of documents, or return None if that needs pause points."""
-    selected = None
-    if fields and len(raws) >= _VECTORIZED_MIN and has_numpy():
-        selected = columns.reader.with_fields(raws, fields, is_plain=is_plain)
-    pace(len(raws))
-    raws = selected or narrowed(raws, fields, is_plain=is_plain)
+    raws = excerpts_of(raws, fields, is_plain=is_plain)
     if max(map(len, raws), default=0) >= LONG_SCAN_BYTES:
         return None
     return decode_all_plain(raws) if is_plain else decode_all(raws)
@@ -198,10 +191,7 @@ async def _collect(
     `index.removed` notes the entries that go stale in a pause.
     """
     count = 0
-    # Unlike a write, this reports no error, whose message would quote the whole document.
-    known = [index.key_fields for index in indexes]
-    fields = None if None in known else [name for names in known for name in names or ()]
-    for found, docs, is_long in _documents(c, rids, fields):
+    for found, docs, is_long in _documents(c, rids, key_fields_of(indexes)):
         count += len(found)
         pace(len(found))
         for index, collected in zip(indexes, runs, strict=True):
@@ -231,6 +221,7 @@ def _entries_of_all(
 
 @pausable
 def _entries_of(index: Index, doc: Document, rid: int) -> list[bytes]:
+    pace(_KEY_STEPS)
     try:
         keys, paths = checked_keys(index, doc)
     except MongoError:
@@ -285,11 +276,8 @@ def _computed(
 
     This updates the multikey paths. Only an index that is being built skips invalid documents.
     """
-    fields = indexed_fields([index for index in indexes if index is not None])
-    if fields is not None and None in indexes:
-        fields.append("_id")
     computed: list[list[bytes]] = [[] for _ in indexes]
-    for found, docs, is_long in _documents(c, rids, fields):
+    for found, docs, is_long in _documents(c, rids, key_fields_of(indexes)):
         for index, entries in zip(indexes, computed, strict=True):
             if index is None:
                 entries += id_entries(zip(map(c.key_of, docs, found), found, strict=True))
@@ -309,7 +297,8 @@ def _computed(
 
 def computed_entries(c: Collection, index: Index | None, rids: Sequence[int]) -> list[bytes]:
     """Return the entries that records have in an index, or in the `_id` table for None."""
-    return [entry for piece in _pieces(c, rids) for entry in _computed(c, [index], piece)[0]]
+    pieces = _pieces(c, rids, key_fields_of([index]))
+    return [entry for piece in pieces for entry in _computed(c, [index], piece)[0]]
 
 
 @pausable
@@ -326,7 +315,7 @@ def refill(
             yield 0
     runs, done = [_new_runs(c) for _ in targets], 0
     for rids in c.rid_slices(None, slice_documents):
-        for piece in _pieces(c, rids):
+        for piece in _pieces(c, rids, key_fields_of(targets)):
             for collected, entries in zip(runs, _computed(c, targets, piece), strict=True):
                 _extend(collected, entries)
         done += len(rids)

@@ -15,17 +15,15 @@ from collections.abc import Callable, Iterable
 from itertools import product
 from typing import Any, Final
 
-from bson.int64 import Int64
-
 from psdb_base.documents import paths
-from psdb_base.documents.order import Collation, key
+from psdb_base.documents.order import Collation, integer_key
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import declare_pure, paced
 from psdb_query.describe import text_of
 from psdb_query.geo.cells import LEVEL_MAX, children_of, leaf_of, number_of
 from psdb_query.geo.cover import cover_geometry
-from psdb_query.geo.geojson import is_number, number, read_stored, shape_error
+from psdb_query.geo.geojson import is_number, number, read_stored, shape_error, usual_point
 from psdb_query.geo.grid import Grid
 from psdb_store.indexes.keys import NULL_KEY, KeyMaker, MultikeyPaths, make_plain, sign_of
 
@@ -37,6 +35,7 @@ STORED_CELLS_MAX: Final = 8
 type Cells = Callable[[Any, Document], list[int]]
 """Maps (value at the indexed path, document) to cell ids."""
 
+_EMPTY: Final[tuple[Any, ...]] = [], {}
 _NO_GEO_KEYS: Final = 16755
 _NOT_A_PAIR: Final = 13026
 _OUT_OF_GRID: Final = 13027
@@ -87,11 +86,11 @@ def _make(spec: Document, collation: Collation | None, kind: str, cells: Cells) 
                 continue
             numbers, mask = _cells_along(doc, parts_of_path, cells)
             is_indexed = is_indexed or bool(numbers)
-            parts.append([key(Int64(cell)) for cell in numbers] or [NULL_KEY])
+            parts.append(list(map(integer_key, numbers)) or [NULL_KEY])
             masks.append(mask)
         if not is_indexed:
             return [], None
-        result = list(dict.fromkeys(map(b"".join, product(*parts))))
+        result = list(map(b"".join, product(*parts)))
         return result, (tuple(masks) if len(result) > 1 or any(masks) else None)
 
     return keys
@@ -102,7 +101,7 @@ def _cells_along(doc: Document, parts: tuple[str, ...], cells: Cells) -> tuple[I
     numbers: dict[int, None] = {}
     mask = 0
     for value in paced(paths.values_along(doc, parts, expand_leaf=False), 20):
-        if value is MISSING or value is None or value is UNDEFINED or value in ([], {}):
+        if value is MISSING or value is None or value is UNDEFINED or value in _EMPTY:
             continue
         if type(value) is list and not is_number(value[0]):
             mask |= 1 << (len(parts) - 1)
@@ -125,6 +124,8 @@ def _intermediate_arrays(doc: Document, parts: tuple[str, ...]) -> int:
 
 
 def _sphere_cells(value: Any, doc: Document) -> list[int]:
+    if point := usual_point(value):
+        return [number_of(leaf_of(point))]
     try:
         geometry = read_stored(value)
         if geometry.strict:

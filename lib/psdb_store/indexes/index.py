@@ -537,11 +537,15 @@ class IdIndex(Index):
         return super()._ordered()
 
 
+def key_fields_of(indexes: Sequence[Index | None]) -> list[str] | None:
+    """Return the top-level fields that keys depend on, or None for all. None is the `_id` table."""
+    known = [("_id",) if index is None else index.key_fields for index in indexes]
+    return None if None in known else [name for names in known for name in names or ()]
+
+
 def indexed_fields(indexes: Sequence[Index]) -> list[str] | None:
-    """Return the top-level fields that some indexes need, or None if they need whole documents."""
-    if not all(index.is_ordinary for index in indexes):
-        return None
-    return [name for index in indexes for name in index.key_fields or ()]
+    """Return the fields that a write needs. The errors of special indexes quote the document."""
+    return key_fields_of(indexes) if all(index.is_ordinary for index in indexes) else None
 
 
 @pausable

@@ -37,11 +37,14 @@ def restriction_error(
     """
     if index.measurements and _has_array_at(doc, index.measurements):
         return MongoError(_MEASUREMENT_ARRAY, "Indexed measurement field contains an array value")
-    if index.kind not in _KINDS or (arrays is None and index.kind == "wildcard"):
+    if index.kind not in _KINDS:
         return None
+    is_version_1 = index.spec.get("2dsphereIndexVersion") == 1
+    if arrays is None and index.kind != "text" and not is_version_1:
+        return None  # a shape other than a point has several keys, and so counts as an array
     if index.partial is not None and not index.partial.matches(doc, {}):
         return None
-    check = _check_2dsphere_1 if index.spec.get("2dsphereIndexVersion") == 1 else _KINDS[index.kind]
+    check = _check_2dsphere_1 if is_version_1 else _KINDS[index.kind]
     masks = arrays or (0,) * len(index.key_pattern)
     for (name, direction), mask in zip(index.key_pattern.items(), masks, strict=True):
         error = check(doc, name, direction, mask)

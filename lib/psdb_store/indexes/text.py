@@ -7,12 +7,14 @@ double), and the components of the fields after them. A document with no terms h
 from __future__ import annotations
 
 from itertools import product
+from operator import add
 from typing import Final
 
-from psdb_base.documents.order import Collation, key
+from psdb_base.documents import order
+from psdb_base.documents.order import Collation
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.scheduling.pausing import declare_pure, paced
+from psdb_base.scheduling.pausing import chunks, declare_pure
 from psdb_query.text.languages import find_language
 from psdb_query.text.scoring import TextFields
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, make_plain, sign_of
@@ -50,13 +52,17 @@ def make_text(spec: Document, collation: Collation | None) -> KeyMaker:  # noqa:
                 "too many unique keys for a single document to have a text index, max = "
                 f"{_TERMS_MAX}",
             )
-        words = [key(term) + key(score) for term, score in paced(scores.items(), 2)]
+        words = [
+            entry
+            for names in chunks(scores, 2)
+            for entry in map(add, order.keys(names), order.keys([*map(scores.get, names)]))
+        ]
         before = [maker(doc) for maker in leading]
         after = [maker(doc) for maker in trailing]
         masks = [found[1][0] if found[1] else 0 for found in before]
         masks += [0, 0, *(found[1][0] if found[1] else 0 for found in after)]
         parts = [*(found[0] for found in before), words, *(found[0] for found in after)]
-        result = list(dict.fromkeys(map(b"".join, product(*parts))))
+        result = list(map(b"".join, product(*parts))) if before or after else words
         return result, (tuple(masks) if len(result) > 1 or any(masks) else None)
 
     return keys

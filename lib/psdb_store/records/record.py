@@ -28,8 +28,6 @@ NOT_PLAIN: Final[Any] = object()
 
 CACHE_BYTES: Final = 32 * 1024 * 1024
 """The most BSON whose documents are cached. Removing some of them takes time linear in this."""
-CACHED_READS: Final = 512
-"""A query that reads more of a large collection decodes only its fields, and caches nothing."""
 _DECODED_RATIO: Final = 7
 """A decoded document takes 5 to 10 times the memory of its BSON."""
 _REPORTED_BYTES: Final = 64 * 1024

@@ -11,7 +11,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.encoding.raw_fields import FieldSelector
 from psdb_base.limits import FIRST_BATCH_COUNT
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.context import CompileContext, Env
+from psdb_query.context import Env
 from psdb_query.dependencies import META
 from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import NEAR_OPERATORS, has_operator
@@ -63,12 +63,14 @@ def split_find(chunk_map: ChunkMap, passthrough: Passthrough) -> tuple[Key | Non
     sorter = compiler.sort(sort) if sort and "$natural" not in sort else None
     if sorter and optimizations.allows("plainMerges") and _is_plain_merge(sorter, body):
         optimizations.count("plainMerges")
-        return _key_of_excerpt(sorter), None, command
+        return _encoded_key(sorter.key, [part.parts[0] for part in sorter.parts]), None, command
     key: _DocumentKey | None = None
+    fields: list[str] | None = None
     if sorter is not None:
         key = lambda document: sorter.key(document, _with_meta(document, env))  # noqa: E731
-    elif not sort:
-        key = _near_key(body.get("filter", {}), context)
+    elif not sort and (near := compile_filter(body.get("filter", {}), context).near):
+        key = lambda document: near.distance(document) or 0.0  # noqa: E731
+        fields = [near.path.partition(".")[0]] if optimizations.attempts("plainMerges") else None
     if key is None:
         return None, None, command
     # The shards return whole documents, because the merge reads the fields of the sort.
@@ -88,10 +90,11 @@ def split_find(chunk_map: ChunkMap, passthrough: Passthrough) -> tuple[Key | Non
             _projected, projection, sorter, None if matcher is None else matcher.near, env
         )
         if projection.added and skip:
-            key = _after(shape, key)  # MongoDB's shards project, so skipped documents can fail
+            # MongoDB's shards project, so skipped documents can fail.
+            key, fields = _after(shape, key), None
     if wanted:
         command["projection"] = {_OF_SHARDS[kind]: {"$meta": kind} for kind in sorted(wanted)}
-    return _key_of_whole(key), shape, command
+    return _encoded_key(key, fields), shape, command
 
 
 def _is_plain_merge(sorter: Sorter, body: Document) -> bool:
@@ -111,21 +114,14 @@ def _is_plain_merge(sorter: Sorter, body: Document) -> bool:
     )
 
 
-def _key_of_excerpt(sorter: Sorter) -> Key:
-    """Return a key function that decodes only the fields of the sort."""
-    selector = FieldSelector([part.parts[0] for part in sorter.parts])
-    whole_bytes_max = selector.worthwhile_bytes
-
-    def key(raw: bytes) -> bytes:
-        excerpt = selector.select_all(raw) if len(raw) > whole_bytes_max else raw
-        return sorter.key(bson_codec.decode(excerpt))
-
-    return key
-
-
 @pausable
-def _key_of_whole(key: _DocumentKey) -> Key:
-    return lambda raw: key(bson_codec.decode(raw))
+def _encoded_key(key: _DocumentKey, fields: list[str] | None) -> Key:
+    """Return a key function of BSON, which decodes only the `fields` that `key` reads, or all."""
+    if fields is None:
+        return lambda raw: key(bson_codec.decode(raw))
+    selector = FieldSelector(fields)
+    select, whole_bytes_max = selector.select_all, selector.worthwhile_bytes
+    return lambda raw: key(bson_codec.decode(select(raw) if len(raw) > whole_bytes_max else raw))
 
 
 @pausable
@@ -177,11 +173,3 @@ def _stored(document: Document) -> Document:
     if document.keys().isdisjoint(_HIDDEN):
         return document
     return {name: value for name, value in document.items() if name not in _HIDDEN}
-
-
-def _near_key(spec: Document, context: CompileContext) -> _DocumentKey | None:
-    """Return the merge key of a `$near` query, which is the distance, or None."""
-    near = compile_filter(spec, context).near
-    if near is None:
-        return None
-    return lambda document: near.distance(document) or 0.0

@@ -20,13 +20,8 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.pipelines.column_source import ColumnSource, may_use_columns
 from psdb_shardsvr.reads.metadata import record_meta
 from psdb_shardsvr.reads.read_plan import ReadPlan
-from psdb_store.records.record import (
-    CACHED_READS,
-    DOCUMENT_CACHE,
-    documents_of,
-    peek_all,
-    pieces_of,
-)
+from psdb_store.records.field_reader import FieldReader
+from psdb_store.records.record import pieces_of
 
 _EMPTY: Final[Document] = {}
 
@@ -73,13 +68,13 @@ async def _documents(
     needed = needed_paths(stages[1:] if plan.nearest_first else stages)
     if plan.nearest_first and needed is not None:  # `$geoNear` reads only the index's field
         needed |= {plan.nearest_first[0]}
-    is_small, count = DOCUMENT_CACHE.has_room_for(plan.source.state.collection.data_size_bytes), 0
     fields = needed and {path.partition(".")[0] for path in needed}
+    reader = FieldReader(plan.source.state, fields, plan.read.context.uses)
     meta = record_meta(plan.planned, plan.running, plan.metadata) if plan.metadata else None
     async with aclosing(plan.batches(current_op)) as batches:
         async for records in batches:
             if meta is not None:
-                yield MetaBatch([record.document() for record in records], list(map(meta, records)))
+                yield MetaBatch(reader.documents(records), list(map(meta, records)))
             elif needed == NOTHING:
                 yield [_EMPTY] * len(records)
             elif encodes and not stages:
@@ -89,7 +84,5 @@ async def _documents(
                 for piece in pieces_of(records) if is_heavy else (records,):
                     if is_heavy and fields:
                         yield [record.excerpt(fields) for record in piece]
-                    elif fields and not is_small and (count := count + len(piece)) > CACHED_READS:
-                        yield peek_all(piece, fields)
                     else:
-                        yield documents_of(piece)
+                        yield reader.documents(piece)

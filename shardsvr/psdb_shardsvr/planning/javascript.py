@@ -23,15 +23,15 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.plan import Plan
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.planning.stages.filter_input import FilterInput
-from psdb_store.records.record import Record, documents_of
+from psdb_store.records.field_reader import FieldReader
+from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
     from psdb_server.execution.scripting import Scripts
     from psdb_shardsvr.planning.nodes import Node
     from psdb_shardsvr.planning.stages.scanning import Stage
 
-BATCH_SIZE_MAX: Final = 256
+BATCH_SIZE_MAX: Final = 1024
 
 
 class CandidateSorter(Sorter):
@@ -59,12 +59,11 @@ class ScriptedExecution:
         self.query = query
         self._inner: Execution = plan.open()
         self._scripts = scripts
-        reads_only_filter = plan.scans_collection and query.sort is None
-        self._documents = (
-            FilterInput(query, query.filter).documents if reads_only_filter else documents_of
-        )
-        # The plan has already applied the predicates that need an index (`$text`, `$near`).
-        self._matches = query.filter.answered_by_index().matches
+        # The plan has already applied the guard, and the predicates that need an index.
+        rest = query.filter.after_guard.answered_by_index()
+        self._matches = rest.matches
+        fields = rest.fields if query.sort is None else None
+        self._documents = FieldReader(query.state, fields, query.filter.context.uses).documents
         self._accepted: list[Record] = []
         self._skip = query.skip
         self._remaining = query.limit

@@ -26,7 +26,6 @@ from psdb_shardsvr.planning.stages.column_scan import (
     may_vectorize,
 )
 from psdb_shardsvr.planning.stages.column_sort import ColumnSort
-from psdb_shardsvr.planning.stages.filter_input import ScanSelector
 from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
@@ -126,7 +125,7 @@ class CollectionScan(Node, Struct, frozen=True):
 
     def open(self, query: Query) -> Stage:
         note_scan(query)
-        selector = None if query.filter.is_trivial else ScanSelector(query, query.filter)
+        selector = None if query.filter.is_trivial else Selector(query, query.filter)
         if not self.reverse and may_scan_columns(query):
             return ColumnScan(query, selector, self.spans)
         return scanning.CollectionScan(query.state, selector, self.spans, reverse=self.reverse)

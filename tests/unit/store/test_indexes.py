@@ -372,7 +372,9 @@ def test_a_build_reads_the_fields_of_uncached_documents(pattern: Document, unusu
         values = [None, Decimal128("1.10"), "é", [], [1, [2]], {"c": [3, 4]}, [{"c": 1}, {}]]
         docs = [{"_id": n, "n": n, "ab"[n % 2]: values[n % 7]} for n in range(200)]
         await put(engine, c, *docs, {"_id": -1, "a": unusual})
-        with shrunk({DOCUMENT_CACHE_BYTES: 1, "psdb_store.indexes.builds._VECTORIZED_MIN": 2}):
+        with shrunk(
+            {DOCUMENT_CACHE_BYTES: 1, "psdb_store.records.field_reader._VECTORIZED_MIN": 2}
+        ):
             index = await engine.create_index(c, {"key": pattern, "name": "i"})
         keys = [key for record in c.records.values() for key in index.keys_of(record.peek())]
         assert [entry[:-8] for entry in index.entries_after(b"", 1000)] == sorted(keys)

@@ -34,15 +34,16 @@ from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.validation import complies
 from psdb_store.errors import StorageDamagedError
-from psdb_store.indexes.index import rids_of
+from psdb_store.indexes.index import key_fields_of, rids_of
 from psdb_store.maintenance import verify_files, verify_lines
 from psdb_store.records.collection import Collection, Index
+from psdb_store.records.field_reader import excerpts_of
 from psdb_store.records.record import Record
 
 _ERRORS_MAX: Final = 20
 """The maximum number of errors of one kind that are reported individually."""
 _CACHED_KEYS_MIN: Final = 32
-_BATCH_BYTES: Final = 64 * 1024
+_BATCH_BYTES: Final = 256 * 1024
 _ENTRIES_PER_DOCUMENT: Final = 4
 """This many index entries cost no more to check than one document."""
 type _Entries = list[bytes]
@@ -108,8 +109,10 @@ def _decoded(record: Record) -> Document | None:
         return None
 
 
-def _decoded_together(raws: list[bytes]) -> list[Document] | None:
+@pausable
+def _decoded_together(raws: list[bytes], fields: list[str] | None) -> list[Document] | None:
     """Decode plain records, or return None if there are none, or one is long or invalid."""
+    raws = excerpts_of(raws, fields, is_plain=True)
     if not raws or max(map(len, raws)) >= LONG_SCAN_BYTES:
         return None
     try:
@@ -145,6 +148,11 @@ class Validation:
         self.damage: list[str] = []
         self.scanned = self.repaired = False
         self._conformance = bool(request.args.get("checkBSONConformance"))
+        self._is_full = bool(request.args.get("full"))
+        self._validator = self._member.validators.filter_of(collection)
+        # The write of a plain record has decoded it, and checksums protect its stored copies.
+        reads_all = self._is_full or self._validator is not None
+        self._fields = None if reads_all else key_fields_of(list(self.indexes.values()))
 
     @pausable
     async def run(self) -> None:
@@ -199,11 +207,11 @@ class Validation:
     def _add_entries(self, index: Index, entries: _Entries) -> None:
         self._checksums.add_entries(index.name, entries)
 
-    async def check_files(self, *, is_full: bool) -> None:
+    async def check_files(self) -> None:
         """Verify the data file, which reads from blocks do not. See also `verify_files`."""
         engine, collection = self._member.engine, self.collection
         try:
-            if is_full:
+            if self._is_full:
                 await verify_files(engine, collection)
             else:
                 await verify_lines(engine, collection)
@@ -230,7 +238,7 @@ class Validation:
     def _check_records(self, rids: Sequence[int]) -> None:
         """Check records together, unless one of them is unusual, invalid or needs pause points."""
         found, raws = self.collection.peek_plain(rids) or ([], [])
-        if (documents := _decoded_together(raws)) is None:
+        if (documents := _decoded_together(raws, self._fields)) is None:
             self.collection.warm(records := self.collection.get_all(rids))
             for record in records:
                 self._check_record(record)
@@ -251,9 +259,9 @@ class Validation:
     def _check_contents(self, raws: list[bytes], documents: list[Document]) -> None:
         for raw in raws if self._conformance else ():
             self.nonconformant += not conforms(raw)
-        if (validator := self._member.validators.filter_of(self.collection)) is not None:
+        if self._validator is not None:
             for document in documents:
-                self.noncompliant += not complies(validator, document, self._env)
+                self.noncompliant += not complies(self._validator, document, self._env)
 
     @pausable
     def _check_record(self, record: Record) -> None:
@@ -389,7 +397,7 @@ async def validate(request: Request[Member]) -> Reply:
         except StorageDamagedError as error:
             validation.damage.append(error.message)
         else:
-            await validation.check_files(is_full=bool(args.get("full")))
+            await validation.check_files()
     if args.get("repair") and not collection.virtual:
         await validation.repair()
     mode = "AdjustMultikey" if args.get("fixMultikey") else "None"

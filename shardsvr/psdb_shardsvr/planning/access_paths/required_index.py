@@ -125,8 +125,8 @@ def _open_near(found: Access, query: Query) -> Stage:
         near.distance,
     )
     if type(query.filter.tree) is tree.Near:
-        return Nearest(query.state, target, None)
-    return Nearest(query.state, target, Selector(query, query.filter.answered_by_index()))
+        return Nearest(query, target, None)
+    return Nearest(query, target, Selector(query, query.filter.answered_by_index()))
 
 
 @pausable

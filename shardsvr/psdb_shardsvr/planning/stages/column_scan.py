@@ -15,7 +15,6 @@ from psdb_query import columnar
 from psdb_query.filters import Filter, tree
 from psdb_query.filters.filter import conjuncts
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.planning.stages.filter_input import ScanSelector
 from psdb_shardsvr.planning.stages.scanning import CollectionScan, Selector, Stage, check_collection
 from psdb_store import columns
 from psdb_store.records.record import Record
@@ -120,7 +119,7 @@ class ColumnScan(CollectionScan):
         records: list[Record] = columns.reader.records_of(batch).tolist()
         self._collection.warm(records)
         if rest is not None:
-            self._rest = self._rest or ScanSelector(self._query, rest)
+            self._rest = self._rest or Selector(self._query, rest)
             records = self._rest.select(records)
         self.advanced += len(records)
         return records

@@ -12,7 +12,7 @@ import heapq
 import math
 from collections.abc import Callable, Iterable
 from functools import lru_cache
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Any, Final, Protocol
 
 from msgspec import Struct
@@ -25,18 +25,21 @@ from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import PREFIX_END, FieldEncoding, key_ranges
 from psdb_query.geo import cells, grid, sphere
 from psdb_query.geo.regions import NearPoint
+from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage, check_index
 from psdb_store.indexes.geo import check_in_grid
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import CACHED_READS, DOCUMENT_CACHE, Record, peek_all
-from psdb_store.records.states import State
+from psdb_store.records.field_reader import FieldReader
+from psdb_store.records.record import Record
 
 _OUT_OF_GRID: Final = 16433
 SPLIT_THRESHOLD: Final = 12
 """A cell with more index entries than this is subdivided."""
 _WORK_MIN: Final = 256
 """The work that one pull may do, since even the first result needs a descent through the cells."""
+_LOOKAHEAD_DIVISOR: Final = 4
+"""A search measures this part of the documents that it has examined at once, which is cheaper."""
 _SCAN_KEYS: Final = 256
 """The batch size for entries that cannot be subdivided: one location, or shapes of one size."""
 _CACHED_CELLS: Final = 4096
@@ -191,8 +194,10 @@ class Nearest(Stage):
 
     __slots__ = (
         "_collection",
+        "_fields",
         "_filter",
         "_floor",
+        "_found",
         "_measured",
         "_prefix",
         "_queue",
@@ -202,9 +207,11 @@ class Nearest(Stage):
         "cells",
     )  # fmt: skip
 
-    def __init__(self, collection: State, target: NearTarget, selector: Selector | None) -> None:
+    def __init__(self, query: Query, target: NearTarget, selector: Selector | None) -> None:
         super().__init__()
-        self._collection = collection
+        self._collection = collection = query.state
+        fields = [target.path.partition(".")[0]]
+        self._fields = FieldReader(collection, fields, query.filter.context.uses)
         self._target = target
         self._filter = selector
         # The latest state needs no visibility checks, so its index can be read directly.
@@ -213,6 +220,7 @@ class Nearest(Stage):
         self._floor = -math.inf  # the distance of the last result
         self._queue: list[tuple[float, int, Any]] = []
         self._measured: list[tuple[float, int, Record]] = []
+        self._found: list[int] = []  # the entries of expanded cells, until they are measured
         self._seen: set[int] = set()
         self.cells = 0
         for root in target.space.roots:
@@ -240,21 +248,34 @@ class Nearest(Stage):
                     self._floor = distance
                     rows.append(record)
                 elif current is not None:
-                    self._rank(current)
+                    self._rank([current])
                 continue
             if not self._queue:
                 self.done = True
                 break
-            nearest, _sequence, cell_or_scan = heapq.heappop(self._queue)
-            if isinstance(cell_or_scan, IndexScan):
-                budget -= self._continue_scan(nearest, cell_or_scan)
-            else:
-                budget -= self._expand(nearest, cell_or_scan)
+            budget -= self._advance(budget)
         self.advanced += len(rows)
         return rows
 
+    def _advance(self, budget: int) -> int:
+        """Measure the documents of the nearest cell, or of several. Return the work done."""
+        work, lookahead = 0, self.docs_examined // _LOOKAHEAD_DIVISOR
+        while self._queue and work < budget and (not work or len(self._found) < lookahead):
+            nearest, _sequence, cell_or_scan = heapq.heappop(self._queue)
+            if isinstance(cell_or_scan, IndexScan):
+                work += self._continue_scan(nearest, cell_or_scan)
+            else:
+                work += self._expand(nearest, cell_or_scan)
+        if rids := list(filterfalse(self._seen.__contains__, dict.fromkeys(self._found))):
+            self._seen.update(rids)
+            self._collection.warm(records := self._collection.get_all(rids))
+            self.docs_examined += len(records)
+            self._rank(records)
+        self._found.clear()
+        return work
+
     def _expand(self, nearest: float, cell: Any) -> int:
-        """Measure the entries of a cell, or enqueue its children. Return the work done."""
+        """Collect the entries of a cell, or enqueue its children. Return the work done."""
         space = self._target.space
         self.cells += 1
         found = self._first_entries(space.span(cell))
@@ -272,8 +293,7 @@ class Nearest(Stage):
                 work += self._continue_scan(nearest, self._scan(span))
             for part in children:
                 self._enqueue(part)
-        for rid in found:
-            self._measure(rid)
+        self._found += found
         self.works += work
         return work
 
@@ -294,10 +314,9 @@ class Nearest(Stage):
         return found
 
     def _continue_scan(self, nearest: float, scan: IndexScan) -> int:
-        """Measure the next batch of a scan, and requeue the scan if it has more entries."""
+        """Collect the next batch of a scan, and requeue the scan if it has more entries."""
         before = scan.keys_examined
-        for _, rid in scan.pull(_SCAN_KEYS):
-            self._measure(rid)
+        self._found += [rid for _, rid in scan.pull(_SCAN_KEYS)]
         if not scan.done:
             self._sequence += 1
             heapq.heappush(self._queue, (nearest, self._sequence, scan))
@@ -313,28 +332,16 @@ class Nearest(Stage):
         ranges = key_ranges(fields, access.columns)
         return IndexScan(self._collection, access.index, ranges)
 
-    def _measure(self, rid: int) -> None:
-        if rid in self._seen:
-            return
-        self._seen.add(rid)
-        record = self._collection.get(rid)
-        if record is None:
-            return
-        self.docs_examined += 1
-        self._rank(record)
-
-    def _rank(self, record: Record) -> None:
-        """Queue a matching record, unless a write has moved it nearer than the last result."""
-        is_long = self.docs_examined > CACHED_READS and self._filter is None
-        if is_long and not DOCUMENT_CACHE.has_room_for(self._collection.collection.data_size_bytes):
-            (document,) = peek_all([record], [self._target.path.partition(".")[0]])
-        else:
-            document = record.document()
-        distance = self._target.distance(document)
-        if distance is None or distance < self._floor:
-            return
-        if self._filter is None or self._filter.matches(record):
-            heapq.heappush(self._measured, (distance, record.rid, record))
+    def _rank(self, records: list[Record]) -> None:
+        """Queue the matching records, but none that a write has moved nearer than a result."""
+        measured = map(self._target.distance, self._fields.documents(records))
+        distances = {
+            record: distance
+            for record, distance in zip(records, measured, strict=True)
+            if distance is not None and distance >= self._floor
+        }
+        for record in distances if self._filter is None else self._filter.select(list(distances)):
+            heapq.heappush(self._measured, (distances[record], record.rid, record))
 
     def counters(self) -> Document:
         return {

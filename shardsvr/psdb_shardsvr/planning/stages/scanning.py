@@ -25,8 +25,9 @@ from psdb_query.bounds.ranges import PREFIX_END, KeyRanges, Range, is_point
 from psdb_query.filters import Filter
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import IdIndex, Index
+from psdb_store.records.field_reader import FieldReader
 from psdb_store.records.read_view import entry_of
-from psdb_store.records.record import Record, documents_of
+from psdb_store.records.record import Record
 from psdb_store.records.record_mask import UNKNOWN, VISIBLE
 from psdb_store.records.states import State, sees_latest
 
@@ -248,13 +249,14 @@ class Selector:
         orphans: The number of records that the guard has rejected.
     """
 
-    __slots__ = ("_env", "_filter", "_guard", "_state", "orphans")
+    __slots__ = ("_env", "_fields", "_filter", "_guard", "_state", "orphans")
 
     def __init__(self, query: Query, filter_: Filter) -> None:
         self._env = query.env
         self._state = query.state
         self._guard = filter_.guard
         self._filter = filter_.after_guard
+        self._fields: FieldReader | None = None
         self.orphans = 0
 
     def flags_of(self, rids: list[int]) -> list[int]:
@@ -305,16 +307,14 @@ class Selector:
         return self._filter.matches(document, self._env)
 
     @pausable
-    def _documents(self, records: list[Record]) -> list[Document]:
-        return documents_of(records)
-
-    @pausable
     def _select(self, records: list[Record]) -> list[Record]:
         if len(records) < 4:
             return [record for record in records if self._passes(record)]
         if LargeDocuments.seen and any(len(record.raw) >= LARGE_BYTES for record in records):
             return [record for record in paced(records) if self._passes(record)]
-        docs = self._documents(records)
+        if self._fields is None:
+            self._fields = FieldReader(self._state, self._filter.fields, self._filter.context.uses)
+        docs = self._fields.documents(records)
         kept = self._filter.batch(docs, self._env)
         if len(kept) == len(docs):
             return records
