@@ -25,6 +25,7 @@ from __future__ import annotations
 
 import math
 import struct
+import sys
 from collections.abc import Callable, Mapping
 from itertools import compress
 from operator import is_not
@@ -111,6 +112,7 @@ _IDENTICAL_IF_EQUAL: Final = frozenset((bool, DatetimeMS, int, Int64, ObjectId, 
 _LEAD_BIAS: Final = 2
 _EXPONENT_BIAS: Final = 8192
 _DOUBLE_BITS: Final = 53
+_DOUBLE_EXPONENT_BOUND: Final = 400
 _EXACT_INT: Final = 1 << _DOUBLE_BITS
 _INVERTED: Final = bytes(255 - byte for byte in range(256))
 _pack_double: Final = struct.Struct(">d").pack
@@ -288,24 +290,23 @@ def _floor_double(number: int | Decimal128) -> tuple[float, bytes]:
 
 def _floor_decimal(parts: decimal_bits.Parts) -> tuple[float, bytes]:
     """`_floor_double` of a finite decimal that is not zero."""
-    tail = _tail(parts.negative, parts.coefficient, parts.exponent)
-    adjusted = parts.exponent + len(str(parts.coefficient)) - 1
-    if adjusted > 309:
-        return (-math.inf if parts.negative else math.nextafter(math.inf, 0.0)), tail
-    if adjusted < -326:
-        return (-math.ulp(0.0) if parts.negative else 0.0), tail
-    nearest = float(f"{'-' * parts.negative}{parts.coefficient}e{parts.exponent}")
-    if math.isinf(nearest):
-        return (nearest if nearest < 0 else math.nextafter(math.inf, 0.0)), tail
-    numerator, denominator = nearest.as_integer_ratio()
-    coefficient = -parts.coefficient if parts.negative else parts.coefficient
-    if parts.exponent >= 0:
-        left, right = coefficient * 10**parts.exponent * denominator, numerator
+    negative, coefficient, exponent = parts.negative, parts.coefficient, parts.exponent
+    dividend, divisor = -coefficient if negative else coefficient, 1
+    # Beyond these exponents, every coefficient overflows or underflows a double.
+    if exponent < 0:
+        divisor = 10 ** min(-exponent, _DOUBLE_EXPONENT_BOUND)
     else:
-        left, right = coefficient * denominator, numerator * 10**-parts.exponent
-    if left == right:
+        dividend *= 10 ** min(exponent, _DOUBLE_EXPONENT_BOUND)
+    try:
+        nearest = dividend / divisor
+    except OverflowError:
+        floor = -math.inf if negative else sys.float_info.max
+        return floor, _tail(negative, coefficient, exponent)
+    numerator, denominator = nearest.as_integer_ratio()
+    if not (excess := numerator * divisor - dividend * denominator):
         return nearest, b"\0"
-    return (nearest if right < left else math.nextafter(nearest, -math.inf)), tail
+    floor = nearest if excess < 0 else math.nextafter(nearest, -math.inf)
+    return floor, _tail(negative, coefficient, exponent)
 
 
 def _tail(negative: bool, coefficient: int, exponent: int) -> bytes:

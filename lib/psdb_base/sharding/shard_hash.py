@@ -66,11 +66,15 @@ def hash64(value: Any) -> int:
     elif kind is ObjectId:
         seeded = _seeded_object_id(0, _RANKS[7], value.binary)
     elif kind is str and len(value) <= _SHORT_CHARACTERS_MAX:
-        text = value.encode()
-        seeded = b"%b%b\0" % (_seeded_string(0, _RANKS[2], len(text) + 1), text)
+        seeded = _seeded_text(value)
     else:
         return _hash_encoded(value)
     return _int64.unpack_from(_md5(seeded).digest())[0]  # type: ignore[no-any-return]
+
+
+def _seeded_text(value: str) -> bytes:
+    text = value.encode()
+    return b"%b%b\0" % (_seeded_string(0, _RANKS[2], len(text) + 1), text)
 
 
 def hashed_key(value: Any) -> bytes:
@@ -82,12 +86,14 @@ def hashed_key(value: Any) -> bytes:
 
 
 def hashes(values: Sequence[Any]) -> list[int]:
-    """Return the `hash64` of each value. Integers and ObjectIds need no call of it."""
+    """Return the `hash64` of each value. The usual types of keys need no call of it."""
     kinds = set(map(type, values))
     if kinds == {ObjectId}:
         seeds = map(partial(_seeded_object_id, 0, _RANKS[7]), map(_BINARY, values))
     elif values and kinds <= _INTEGERS and min(values) >= _LONG_MIN and max(values) <= _LONG_MAX:
         seeds = map(partial(_seeded_number, 0, _RANKS[18]), values)
+    elif kinds == {str} and max(map(len, values)) <= _SHORT_CHARACTERS_MAX:
+        seeds = map(_seeded_text, values)
     else:
         return list(map(hash64, values))
     digests = b"".join(map(_DIGEST, map(_md5, seeds)))
@@ -98,7 +104,7 @@ def hashed_keys(values: list[Any]) -> list[bytes]:
     """Return the `hashed_key` of each value."""
     if len(values) > 1 and _SMALL_TYPES.issuperset(map(type, values)):
         return list(_cached_keys(tuple(values)))
-    return list(map(hashed_key, values))
+    return list(map(order.integer_key, hashes(values)))
 
 
 @lru_cache(maxsize=1)

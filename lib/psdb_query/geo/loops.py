@@ -101,7 +101,9 @@ class Loop:
 
     def contains(self, p: Vector) -> bool:
         """Return whether a point is inside or on an edge."""
-        return self._may_contain(p) and (self._encloses(p) or on_line(p, self.index))
+        if not self._may_contain(p):
+            return False
+        return self._is_deep_inside(p) or self._encloses(p) or on_line(p, self.index)
 
     def strictly_contains(self, p: Vector) -> bool:
         """Return whether a point is inside and not on an edge."""
@@ -134,6 +136,17 @@ class Loop:
             return True
         center, cosine = self._bound
         return sphere.dot(center, p) >= cosine and boxes.overlap(self.bounds, (*p, *p))
+
+    def _is_deep_inside(self, p: Vector) -> bool:
+        """Return whether a point is in the inscribed cap, which is tested without any edge."""
+        return self._bound is not None and sphere.angle(self._bound[0], p) < self._inner_radius
+
+    @cached_property
+    def _inner_radius(self) -> float:
+        assert self._bound is not None
+        center = self._bound[0]
+        room = min(sphere.distance_to_arc(center, *edge) for edge in paced(self.edges, 3))
+        return room - boxes.MARGIN if self._encloses(center) else 0.0
 
     def _encloses(self, p: Vector) -> bool:
         if self._is_flat:

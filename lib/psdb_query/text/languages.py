@@ -6,7 +6,7 @@ The names are those of MongoDB's text index version 3, and their two-letter ISO 
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache, lru_cache
+from functools import cache
 from importlib import import_module
 from typing import Any, Final
 
@@ -58,7 +58,6 @@ _STEMMER_CODES: Final = {
 }  # fmt: skip
 """Further names in index version 1, which select a stemmer but no stop words."""
 
-_STEM_CACHE_MAX: Final = 50_000
 _SWAPPED_LETTERS: Final = {
     "hungarian": str.maketrans("őűõû", "õûőű"),
     "russian": str.maketrans("ё\uffff", "\uffffё"),
@@ -66,7 +65,7 @@ _SWAPPED_LETTERS: Final = {
 """MongoDB's stemmers spell the Hungarian ő and ű as õ and û, and do not know the Russian ё."""
 
 
-class Language(Struct, frozen=True):
+class Language(Struct, frozen=True, eq=False):
     """A language for text search.
 
     Attributes:
@@ -98,8 +97,8 @@ def find_language(name: Any, version: int = 3) -> Language | None:
 def _language(name: str, version: int, *, has_stops: bool = True) -> Language:
     if name == "none":
         return Language(name, frozenset(), lambda word: word, version)
-    stem = lru_cache(maxsize=_STEM_CACHE_MAX)(_stemmer(name))
-    return Language(name, text_index_stop_words(name) if has_stops else frozenset(), stem, version)
+    stops = text_index_stop_words(name) if has_stops else frozenset()
+    return Language(name, stops, _stemmer(name), version)
 
 
 def snowball_stemmer(name: str) -> Callable[[str], str]:

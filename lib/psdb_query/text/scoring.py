@@ -140,18 +140,12 @@ def _occurrences(phrases: list[str], texts: list[str], search: Search) -> Iterat
 
 
 def _score_text(text: str, language: Language, weight: float, found: dict[str, float]) -> None:
-    counts: dict[str, list[float]] = {}
-    total = 0
+    counts: dict[str, int] = {}
     for term in terms(text, language):
-        total += 1
-        entry = counts.get(term)
-        if entry is None:
-            counts[term] = [1, 1.0, 1.0]
-        else:
-            entry[0] += 1
-            entry[2] /= 2
-            entry[1] += entry[2]
-    for term, (count, frequency, _share) in paced(counts.items()):
+        counts[term] = counts.get(term, 0) + 1
+    total = sum(counts.values())
+    for term, count in paced(counts.items()):
+        frequency = 1.0 if count == 1 else 2 - 0.5 ** (count - 1)
         score = weight * frequency * (0.5 * count / total + 0.5)
         if len(text) == len(term) and fold(text, language) == term:
             score *= 1 + _EXACT_MATCH_BONUS

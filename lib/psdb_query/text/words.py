@@ -6,8 +6,9 @@ import re
 import string
 import unicodedata
 from collections.abc import Callable, Iterator
-from functools import cache, lru_cache
-from typing import Final
+from functools import cache, lru_cache, partial
+from operator import is_not
+from typing import Any, Final
 
 from psdb_base import libraries
 from psdb_base.scheduling.pausing import PAUSE_STEPS, pace, paced
@@ -42,6 +43,8 @@ _ASCII_DELIMITERS: Final = r" \f\v\t\r\n~`!@#$%^&*()\-=+\[\]{}|\\;:\"<>,./?"
 _ASCII_WORD: Final = f"[^{_ASCII_DELIMITERS}']+"
 _ASCII_ENGLISH_WORD: Final = f"[^{_ASCII_DELIMITERS}]+"
 _CHARACTERS_PER_STEP: Final = 4
+_CACHED_WORDS: Final = 50_000
+_is_term: Final = partial(is_not, None)
 _ASCII_LOWER: Final = {ord(letter): letter.lower() for letter in string.ascii_uppercase}
 
 
@@ -138,10 +141,20 @@ def terms(
 
     Case and diacritics are removed unless the corresponding flag is set.
     """
-    stops, stem = language.stops, language.stem
-    for word in paced(words(text, language), 10):
-        lower = fold(word, language)
-        if lower in stops:
-            continue
-        term = stem(word if case_sensitive else lower)
-        yield term if diacritic_sensitive else strip_diacritics(term, language)
+    term_of = _analyzer(language, case_sensitive, diacritic_sensitive)
+    return filter(_is_term, map(term_of, paced(words(text, language), 10)))
+
+
+@cache
+def _analyzer(
+    language: Language, case_sensitive: bool, diacritic_sensitive: bool
+) -> Callable[[str], Any]:
+    """Return a function that gives the term of a word, or None for a stop word."""
+
+    def term_of(word: str) -> str | None:
+        if (lower := fold(word, language)) in language.stops:
+            return None
+        term = language.stem(word if case_sensitive else lower)
+        return term if diacritic_sensitive else strip_diacritics(term, language)
+
+    return lru_cache(_CACHED_WORDS)(term_of)

@@ -163,6 +163,20 @@ def test_polygon_relations_agree_with_all_pairs(seed: int) -> None:
             assert left.intersects(Geometry(points=(p,))) == (position(a, p) >= 0)
 
 
+@pytest.mark.parametrize("seed", range(12))
+def test_the_inscribed_cap_has_only_inner_points(seed: int) -> None:
+    rng = random.Random(seed)
+    size, x = rng.choice([1e-4, 0.1, 20]), rng.choice([0, 150])
+    ring = star(x, 10, [size * rng.uniform(0.5, 1) for _ in range(rng.choice([3, 4, 40]))])
+    if seed % 3 == 0:  # a horseshoe, whose center is outside
+        ring = star(x, 10, [size] * 12)[:11] + star(x, 10, [size / 2] * 12)[10::-1]
+        ring.append(ring[0])
+    loop = shape("Polygon", [ring]).polygons[0].outer
+    offsets = [(rng.uniform(-size, size), rng.uniform(-size, size)) for _ in range(300)]
+    for p in (sphere.from_degrees(x + dx, 10 + dy) for dx, dy in offsets):
+        assert loop.contains(p) == (side(loop, p) >= 0)
+
+
 @pytest.mark.sweep("2")
 @pytest.mark.parametrize("seed", range(40))
 def test_deferred_validation_matches_only_valid_polygons(seed: int) -> None:

@@ -95,7 +95,7 @@ TYPE_CODES: Final[dict[int, str]] = {
 _TYPE_NAMES: Final = frozenset(TYPE_CODES.values())
 _NUMERIC_TYPES: Final = ("decimal", "double", "int", "long")
 _NO_HANDLER: Final = "in $convert with no onError value"
-_OBJECT_ID: Final = re.compile(r"[0-9a-fA-F]")
+_NOT_HEXADECIMAL: Final = re.compile(r"[^0-9a-fA-F]")
 _INT_BOUNDS: Final = (INT32_MIN, INT32_MAX)
 _LONG_BOUNDS: Final = (INT64_MIN, INT64_MAX)
 
@@ -242,15 +242,13 @@ def _date_of_text(value: Any, _target: TargetType) -> DatetimeMS:
 
 def _object_id_of_text(value: Any, _target: TargetType) -> ObjectId:
     size = len(value.encode("utf-8", "surrogatepass"))
-    prefix = f"Failed to parse objectId '{value}' {_NO_HANDLER}: "
     if size != 24:
-        raise _failure(
-            f"{prefix}Invalid string length for parsing to OID, expected 24 but found {size}"
-        )
-    for char in value:
-        if _OBJECT_ID.match(char) is None:
-            raise _failure(f"{prefix}Invalid character found in hex string: '{char}'")
-    return ObjectId(value)
+        problem = f"Invalid string length for parsing to OID, expected 24 but found {size}"
+    elif invalid := _NOT_HEXADECIMAL.search(value):
+        problem = f"Invalid character found in hex string: '{invalid[0]}'"
+    else:
+        return ObjectId(value)
+    raise _failure(f"Failed to parse objectId '{value}' {_NO_HANDLER}: {problem}")
 
 
 def _binary_of_text(value: Any, target: TargetType) -> Any:
