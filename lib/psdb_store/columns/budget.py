@@ -1,8 +1,9 @@
 """The column caches of all collections in a process, as one cache of a `MemoryBudget`.
 
 Plain LRU would fail on scans: once the working set exceeds the limit, each column would be evicted
-just before it is needed again. A new column therefore displaces only columns that no recent scan
-has used. Otherwise it is not cached, and the cached part of the working set keeps its hits.
+just before it is needed again. A column therefore displaces only those that no scan has used since
+its own previous use, as in LIRS. Otherwise it is not cached, and the cached part of the working set
+keeps its hits. A column without a recent use is admitted at once, so a repeated query finds it.
 """
 
 from __future__ import annotations
@@ -11,8 +12,8 @@ from collections.abc import Callable
 from typing import Final, Protocol
 from weakref import WeakSet
 
-_RECENT_SCANS: Final = 32
-"""A column that one of this many latest scans has used is not evicted."""
+RECENT_SCANS: Final = 32
+"""The use of a column is remembered for this many scans, even after its eviction."""
 
 
 class Tenant(Protocol):
@@ -42,6 +43,7 @@ class ColumnMemory:
         self.scans = 0
         self.on_growth: Callable[[], None] = lambda: None
         self._measured_in = self._evicted_in = -1
+        self._refused: tuple[int, int] | None = None
         self.tenants: WeakSet[Tenant] = WeakSet()
 
     def add_gathered(self, size_bytes: int) -> None:
@@ -57,14 +59,16 @@ class ColumnMemory:
         self.bytes_max = bytes_max
         if self.used_bytes > bytes_max:
             self.measure()
-        for age in (_RECENT_SCANS, 1, -1):
+        for age in (RECENT_SCANS, 1, -1):
             for tenant in list(self.tenants) if self.used_bytes > bytes_max else ():
                 tenant.evict(self.scans - age, bytes_max)
 
-    def admit(self, size_bytes: int) -> bool:
-        """Account for this much more if it fits, after evicting unused columns if necessary.
+    def admit(self, size_bytes: int, used_before: int = 0) -> bool:
+        """Account for this much more if it fits, after evicting other columns if necessary.
 
-        Measuring and evicting visit every chunk, so a scan does each only once.
+        Those without a recent use go first, and then as many as needed of those last used before
+        scan `used_before`. Measuring and evicting visit every chunk, so a scan does not repeat them
+        in vain.
         """
         self.on_growth()
         if self._measured_in != self.scans:
@@ -73,9 +77,14 @@ class ColumnMemory:
         if self.used_bytes + size_bytes > self.bytes_max and self._evicted_in != self.scans:
             self._evicted_in = self.scans
             for tenant in self.tenants:
-                tenant.evict(self.scans - _RECENT_SCANS)
+                tenant.evict(self.scans - RECENT_SCANS)
             self.measure()
-        fits = self.used_bytes + size_bytes <= self.bytes_max
+        goal_bytes, attempt = self.bytes_max - size_bytes, (self.scans, used_before)
+        if self.used_bytes > goal_bytes >= 0 and attempt != self._refused:
+            for tenant in self.tenants:
+                tenant.evict(used_before, goal_bytes)
+            self._refused = attempt if self.used_bytes > goal_bytes else self._refused
+        fits = self.used_bytes <= goal_bytes
         self.used_bytes += size_bytes if fits else 0
         return fits
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb_store.columns.budget import COLUMN_BUDGET
+from psdb_store.columns.budget import COLUMN_BUDGET, RECENT_SCANS
 from psdb_store.columns.chunk import Chunk
 from psdb_store.columns.packing import Path
 from psdb_store.pages.tables import PagedRecords
@@ -182,8 +182,11 @@ class ColumnCache:
         chunks = [segment.chunk for segment in self._segments[start : end + 1]]
         return sum([len(chunk) for chunk in chunks if all(map(chunk.columns.get, paths))])
 
-    def used(self, path: Path) -> None:
-        self._last_used[path] = COLUMN_BUDGET.scans
+    def used(self, path: Path) -> int:
+        """Note a use of a column. Return the scan of its previous one, or the latest scan."""
+        previous = self._last_used.get(path, scans := COLUMN_BUDGET.scans)
+        self._last_used[path] = scans
+        return previous if previous >= scans - RECENT_SCANS else scans
 
     def evict(self, used_before: int, goal_bytes: int = 0) -> None:
         """Drop columns last used before a scan, until those of all caches take `goal_bytes`."""
@@ -194,7 +197,8 @@ class ColumnCache:
                 if COLUMN_BUDGET.used_bytes <= goal_bytes:
                     return
                 segment.chunk.columns.discard(path)
-            del self._last_used[path]
+            if scan < COLUMN_BUDGET.scans - RECENT_SCANS:
+                del self._last_used[path]
 
     def has_expired(self) -> bool:
         """Count a pass of the periodic cleanup; return whether no scan has come for a while."""

@@ -62,6 +62,7 @@ class ColumnReader:
         self._last_opened: tuple[Chunk, Ints, BsonValues] | None = None
         self._pinned: Chunk | None = None
         self._last_decoded: dict[Record, Document] = {}
+        self._previous_uses: dict[Path, int] = {}
         COLUMN_BUDGET.scans += 1
 
     def slice_after(
@@ -118,7 +119,7 @@ class ColumnReader:
     def column(self, chunk: Chunk, path: Path) -> Packed:
         """Return a column of a chunk, using and updating the cache."""
         if self._cache is not None:
-            self._cache.used(path)
+            self._previous_uses.setdefault(path, self._cache.used(path))
         cached = chunk.columns.get(path)
         if cached is None:
             packed = self._extract(chunk, path)
@@ -129,7 +130,7 @@ class ColumnReader:
             rows, stale = self._changes(chunk, stamps)
             packed = packed.spliced(self._extract(stale, path), rows)
         if chunk.is_latest:
-            chunk.columns.put(path, packed, chunk.stamps)
+            chunk.columns.put(path, packed, chunk.stamps, self._previous_uses.get(path, 0))
             if self._collection.data is not None:
                 self._collection.data.cached_file.make_room()
         return packed

@@ -318,9 +318,11 @@ def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
                 assert cached_bytes() <= COLUMN_BUDGET.bytes_max
             return sum(extracted) // 384
 
-        assert cost("abc" * 3) == 3  # only `c` is read each time
+        assert cost("abc" * 3) == 3  # only one of them is read each time
         cost("bc" * 17)
         assert (cost("bc"), cost("a")) == (0, 1)
+        assert cost("aaa") == 0  # it had no recent use, and has displaced `b`
+        assert (cost("b"), cost("b"), cost("b")) == (1, 1, 0)  # its second use displaces `c`
 
     run(scenario, SimDisk(1))
 
