@@ -9,12 +9,16 @@ import pytest
 from bson import Binary
 
 from psdb_base.encoding.bson_codec import encode
+from psdb_query.columnar.bson_reader import Buffer
+from psdb_query.columnar.column import Column
+from psdb_query.columnar.expressions.core import ColumnScope, evaluate
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.members import Members
 from psdb_query.columnar.pipeline import ColumnPipeline, projected
 from psdb_query.columnar.stages import pushed_rows
 from psdb_query.columnar.stages.model import stream_of
 from psdb_query.context import CompileContext, make_env
+from psdb_query.expressions.core import compile_expression
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.projection import compile_projection
 from psdb_query.stages.model import Run
@@ -103,6 +107,41 @@ def test_operators_on_objects_decode_no_record(expression, decoded):
     found = results(spec, documents, vectorized=True, size=70)
     assert not decoded or "$sortArray" in expression  # its results are decoded by this test
     assert comparable(found) == comparable(results(spec, documents, vectorized=False))
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        {"$mergeObjects": ["$large", "$small"]},
+        {"$mergeObjects": ["$small", "$small"]},
+        {"$objectToArray": "$large"},
+        {"$bsonSize": {"text": "$large.text"}},
+    ],
+    ids=str,
+)
+def test_operators_on_objects_do_not_copy_large_ones(expression, monkeypatch):
+    def counting(self, raws, **options):
+        copied.append(sum(map(len, raws)))
+        initialize(self, raws, **options)
+
+    documents = [{"large": {"text": f"{n:20000}"}, "small": {"n": n}} for n in range(70)]
+    batch, copied, initialize = stored_batch(documents), [], Buffer.__init__
+    batch.field("large").field("text"), batch.field("small").field("n")  # as in the cache
+    monkeypatch.setattr(Buffer, "__init__", counting)
+    compiled = compile_expression(expression, CTX)
+    found = evaluate(compiled, ColumnScope(batch, {}))
+    assert sum(copied) < 10 * 20_000
+    assert found.values() == [compiled.evaluate(document, {}) for document in documents]
+
+
+@pytest.mark.parametrize("expression", [{"$binarySize": "$o.text"}, {"$bsonSize": "$o"}], ids=str)
+def test_sizes_are_read_from_combined_batches(expression, decoded):
+    documents = [{"o": {"text": "x" * 1000 * n}} for n in range(140)]
+    batch = Column.concat([stored_batch(documents[:70]), stored_batch(documents[70:])])
+    compiled = compile_expression(expression, CTX)
+    found = evaluate(compiled, ColumnScope(batch, {})).values()
+    assert found == [compiled.evaluate(document, {}) for document in documents]
+    assert not decoded
 
 
 PUSH = {

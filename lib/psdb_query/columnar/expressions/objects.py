@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
 from bson.binary import OLD_BINARY_SUBTYPE
 
 from psdb_base.numpy_import import np
-from psdb_query.columnar.bson_reader import BSON_ARRAY, BSON_OBJECT, BsonValues
-from psdb_query.columnar.bson_writer import BYTES_MAX, encoded
+from psdb_query.columnar.bson_reader import BSON_ARRAY, BSON_OBJECT
+from psdb_query.columnar.bson_writer import encoded
 from psdb_query.columnar.column import (
     BOOL,
     IN_HEAP,
@@ -33,6 +34,10 @@ from psdb_query.expressions.core import FIELD_PATH, OBJECT_LITERAL, Expr
 _BSON_STRING, _BSON_BINARY, _BSON_NULL = 0x02, 0x05, 0x0A
 _ENCODED_ROWS_MIN: Final = 8
 _ENCODED_ROWS_MAX: Final = 2048
+_COPIED_BYTES_MAX: Final = 8 * 1024
+"""Row code is faster for larger objects, because it shares their values instead of copying them."""
+
+type _Compute = Callable[..., Column]
 
 
 def _is_number(operand: Column) -> Column:
@@ -46,28 +51,38 @@ def _type(operand: Column) -> Column:
     return Column.of(list(map(type_name, operand.take(first).values()))).take(groups)
 
 
-def _in_parts(kernel: Kernel) -> Kernel:
-    """Adapt a kernel that works on BSON, of which one step may read only `BYTES_MAX`."""
-
-    def divided(expr: Expr, scope: ColumnScope, rows: int = _ENCODED_ROWS_MAX) -> Column:
-        parts = (scope.take(slice(at, at + rows)) for at in range(0, len(scope), rows))
-        return Column.concat([whole_or_divided(expr, part, rows) for part in parts])
-
-    def whole_or_divided(expr: Expr, part: ColumnScope, rows: int) -> Column:
+def _in_parts(compute: _Compute, operands: list[Column], rows: int = _ENCODED_ROWS_MAX) -> Column:
+    """Apply a function that works on BSON, of which one step may read only `BYTES_MAX`."""
+    results = []
+    for at in range(0, len(operands[0]), rows):
+        part = [operand.take(slice(at, at + rows)) for operand in operands]
         try:
-            return kernel(expr, part)
+            results.append(compute(*part))
         except UnsupportedError:
-            require(rows > _ENCODED_ROWS_MIN)
-        return divided(expr, part, rows // 4)
+            require(len(part[0]) > _ENCODED_ROWS_MIN)
+            results.append(_in_parts(compute, part, len(part[0]) // 4))
+    return Column.concat(results)
 
-    return divided
+
+def _copying(compute: _Compute, expr: Expr, scope: ColumnScope) -> Column:
+    """Apply a function that copies its operands, unless their first objects are large."""
+    operands = operands_of(expr, scope)
+    for operand in operands:
+        if OBJECT in operand.kinds:
+            first = encoded(operand.take(np.flatnonzero(operand.tags == OBJECT)[:1]))
+            size = first.buffer.int32[first.offsets[0]]
+            # A stored object is copied together with the rest of its record.
+            require(
+                (len(first.buffer.raw) if operand.heap.is_stored else size) <= _COPIED_BYTES_MAX
+            )
+    return _in_parts(compute, operands)
 
 
 def _merge_objects(expr: Expr, scope: ColumnScope) -> Column:
     require(len(expr.operands) > 1)
     first, *others = expr.operands
     if any(other.operator != OBJECT_LITERAL for other in others):
-        return _in_parts(strict(merged))(expr, scope)
+        return _copying(merged, expr, scope)
     result = evaluate(first, scope)  # the names are known, so its objects need not be read
     require(result.kinds == {OBJECT})
     for literal in others:
@@ -99,8 +114,19 @@ def _to_array(operand: Column) -> Column:
 
 
 def _size(expr: Expr, scope: ColumnScope, *, extra: dict[int, int]) -> Column:
+    """A stored field is found without loading it as a column."""
+    operand = expr.operands[0]
+    if operand.operator == FIELD_PATH and scope.documents.heap.is_stored:
+        return _in_parts(partial(_size_at, operand.argument, extra), [scope.documents])
+    return _copying(partial(_size_at, (), extra), expr, scope)
+
+
+def _size_at(path: Iterable[str], extra: dict[int, int], source: Column) -> Column:
     """Read the size with which each encoded value begins. `extra` corrects it by type."""
-    values = _in_bson(expr.operands[0], scope)
+    values = encoded(source)
+    for name in path:
+        require(BSON_ARRAY not in values.types)
+        values = values.field(name)
     types, buffer = values.types, values.buffer
     require(np.isin(types, (*extra, 0, _BSON_NULL)).all())
     # The old subtype repeats the size within its data.
@@ -109,25 +135,13 @@ def _size(expr: Expr, scope: ColumnScope, *, extra: dict[int, int]) -> Column:
     return Column.uniform(INT, sizes).blank(~np.isin(types, list(extra)), NULL)
 
 
-def _in_bson(expr: Expr, scope: ColumnScope) -> BsonValues:
-    """Return an operand in BSON. A stored field is found without loading it as a column."""
-    documents = scope.documents
-    if expr.operator != FIELD_PATH or not documents.heap.is_stored:
-        return encoded(evaluate(expr, scope))
-    values = documents.heap.located(documents.data, BYTES_MAX)
-    for name in expr.argument:
-        require(BSON_ARRAY not in values.types)
-        values = values.field(name)
-    return values
-
-
 KERNELS: Final[dict[str, Kernel]] = {
-    "$binarySize": _in_parts(partial(_size, extra={_BSON_BINARY: 0, _BSON_STRING: -1})),
-    "$bsonSize": _in_parts(partial(_size, extra={BSON_OBJECT: 0})),
+    "$binarySize": partial(_size, extra={_BSON_BINARY: 0, _BSON_STRING: -1}),
+    "$bsonSize": partial(_size, extra={BSON_OBJECT: 0}),
     "$getField": _get_field,
     "$isNumber": strict(_is_number),
     "$mergeObjects": _merge_objects,
-    "$objectToArray": _in_parts(strict(_to_array)),
+    "$objectToArray": partial(_copying, _to_array),
     "$setField": _set_field,
     "$type": strict(_type),
     "$unsetField": _set_field,
