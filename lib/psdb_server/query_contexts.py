@@ -146,6 +146,7 @@ class QueryContext(Struct):
     api_strict: bool
     db: str
     varies: bool = False
+    _has_written: bool = False
     _values: Env | None = None
     _collation_of_values: Document | None = None
 
@@ -170,8 +171,9 @@ class QueryContext(Struct):
     @pausable
     def for_write(self, collation: Document | None) -> CompileContext:
         """Like `compiling`, on a member. As in MongoDB, each write has new random `let` values."""
-        if self.varies:
+        if self.varies and self._has_written:  # the first takes those of `evaluate_early`
             self._values = None
+        self._has_written = True
         context = self.compiling(collation)
         return context if context.version is LATEST else replace(context, syntax=context.version)
 

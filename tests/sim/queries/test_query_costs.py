@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 from bson import Decimal128, MaxKey
@@ -11,6 +12,7 @@ from parity.reads import scripts
 from parity.simulated import simulated
 from psdb_query.columnar.decimals import Scaled
 from psdb_router.writes.sharded_writes import WriteBatch
+from psdb_server import query_contexts
 
 pytestmark = [pytest.mark.slow, pytest.mark.workload]
 COUNT = 1200
@@ -273,3 +275,12 @@ def test_an_unindexed_join_by_a_variable_filters_its_scan(cluster):
         (found,) = cluster.aggregate(ONE, {"$lookup": joined})
         assert ids(found["j"]) == expected
         assert uses_of(cluster, "filteredHashJoin") == before + 1
+
+
+@pytest.mark.parametrize("cluster", [False], indirect=True)
+def test_a_random_let_is_evaluated_once_for_each_write(cluster):
+    updates = [{"q": {"_id": n}, "u": [{"$set": {"drawn": "$$r"}}]} for n in (1, 2)]
+    with patch.object(query_contexts, "evaluate_let", wraps=query_contexts.evaluate_let) as let:
+        cluster.run(update="c", updates=updates, let={"r": {"$rand": {}}})
+    assert let.call_count == 2
+    assert len(cluster.aggregate({"$group": {"_id": "$drawn"}})) == 3
