@@ -82,12 +82,20 @@ def _may_scan(query: Query) -> bool:
 
 def scan_cost(query: Query) -> float:
     """Return the cost of the column scan, in fetches."""
-    collection, cached = query.collection, 0
-    if (cache := collection.column_cache) is not None:
-        paths = query.filter.after_guard.paths | query.later_paths
-        roots = {path.partition(".")[0] for path in paths}
-        cached = cache.cached_rows(1, collection.next_rid, [(root,) for root in roots])
-    return cached / _CACHED_PER_ENTRY + max(0, collection.count - cached) / _EXTRACTED_PER_ENTRY
+    return _cached_rows(query) / _CACHED_PER_ENTRY + extraction_cost(query)
+
+
+def extraction_cost(query: Query) -> float:
+    """Return the part of `scan_cost` that is for the columns that are not cached."""
+    return max(0, query.collection.count - _cached_rows(query)) / _EXTRACTED_PER_ENTRY
+
+
+def _cached_rows(query: Query) -> int:
+    if (cache := query.collection.column_cache) is None:
+        return 0
+    paths = query.filter.after_guard.paths | query.later_paths
+    roots = {path.partition(".")[0] for path in paths}
+    return cache.cached_rows(1, query.collection.next_rid, [(root,) for root in roots])
 
 
 @pausable

@@ -19,6 +19,7 @@ from contextlib import suppress
 from itertools import accumulate
 from math import inf
 from typing import Final
+from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
@@ -31,7 +32,7 @@ from psdb_query.bounds.ranges import PREFIX_END
 from psdb_query.filters.conditions import can_fail
 from psdb_query.sorting import Sorter
 from psdb_shardsvr.planning import Plan, nodes, zones
-from psdb_shardsvr.planning.broad_scans import entries_of, scan_cost
+from psdb_shardsvr.planning.broad_scans import entries_of, extraction_cost, scan_cost
 from psdb_shardsvr.planning.group_scan import GroupEnds
 from psdb_shardsvr.planning.indexes import access_of, ready_indexes, same_collation
 from psdb_shardsvr.planning.selected import Selected, in_order_of
@@ -68,6 +69,8 @@ _JOINED_IDS_MIN: Final = 2048
 _IDS_MAX: Final = 1 << 19
 """The ids of more records would take much memory."""
 _ABOVE_SCANS: Final = (nodes.Count, nodes.Limit, nodes.Project, nodes.Skip, nodes.Sort)
+_FORGONE: Final[WeakKeyDictionary[Collection, float]] = WeakKeyDictionary()
+"""The fetches that cached columns would have saved each collection, since its last scan."""
 
 
 @pausable
@@ -352,12 +355,17 @@ class _Search:
             if series.is_exact:
                 return Selected(range(count), self.work, series.index, scan)
         most = min(self._rows / 2, _IDS_MAX)
+        # Only a scan caches columns, so a query that waited for them would fetch each time. As in
+        # ski rental, the queries fetch until that has cost as much as extracting the columns.
+        repeated, extraction = self._scan_costs()
+        forgone = _FORGONE.pop(query.collection, 0)
         try:
-            series.count(min(self._affordable_fetches(), most))
+            count = series.count(min(repeated + max(0, extraction - forgone), most))
         except AbandonedError:
             if may_scan_columns(query) and has_numpy():  # a short series must not import it
                 raise
-            series.count(most)
+            count = series.count(most)
+        _FORGONE[query.collection] = forgone + max(0, count - repeated)
         rids: set[int] = set()
         for prefix in series.prefixes:
             for pairs in series.chunks(prefix):
@@ -365,20 +373,19 @@ class _Search:
         selected = Selected(paced_sorted(rids), self.work, series.index, scan)
         return nodes.Fetch(selected, scan.filter, ())
 
-    def _affordable_fetches(self) -> float:
-        """Return how many records of series can be fetched for the cost of scanning columns."""
+    def _scan_costs(self) -> tuple[float, float]:
+        """Return the cost in fetches of every scan of columns, and that of only the first."""
         query, read = self._query, self._read
         # Each fetch repeats the filter, which doubles its cost, because metadata can be updated.
-        at_present = scan_cost(query) / 2 * self._rows / max(1, query.collection.count)
+        share = self._rows / max(1, query.collection.count) / 2
         if read.pipeline is not None and read.pipeline.context.place == "$lookup":
-            return max(at_present, _JOINED_IDS_MIN)
-        # Only a scan caches columns, so a query that waited for them would fetch each time.
-        fits = query.collection.count * _COLUMN_ROW_BYTES <= COLUMN_BUDGET.bytes_max
-        if not fits:
-            return at_present
+            return max(share * scan_cost(query), _JOINED_IDS_MIN), 0
+        if query.collection.count * _COLUMN_ROW_BYTES > COLUMN_BUDGET.bytes_max:
+            return share * scan_cost(query), 0
         keeps_all = read.sort is None and all(stage.one_to_one for stage in read.stages)
         returns_matches = keeps_all and read.needed is None
-        return self._rows / (_CACHED_PER_RETURNED if returns_matches else _CACHED_PER_FETCH)
+        per_fetch = _CACHED_PER_RETURNED if returns_matches else _CACHED_PER_FETCH
+        return self._rows / per_fetch, share * extraction_cost(query)
 
     @pausable
     def _matching_zones(self) -> nodes.Node | None:

@@ -241,15 +241,16 @@ def test_a_rare_filter_ends_the_search_for_the_ends_of_series_early(member, stag
     assert stored < work["documents"] <= 1.02 * stored
 
 
-@pytest.mark.parametrize(("length", "examined"), [(200, 2400), (8, 8)])
+@pytest.mark.parametrize(("length", "examined"), [(200, [200, 2400, 2400]), (8, [8] * 3)])
 def test_a_series_is_fetched_only_if_that_costs_less_than_its_columns(member, length, examined):
     member.run(create="c", timeseries=WITH_META)
     rows = [{"t": ago(n), "m": {"host": int(n >= length)}, "v": n} for n in range(2400)]
     member.run(insert="c", documents=rows)
     total = {"$group": {"_id": None, "v": {"$sum": "$v"}}}
-    values, work = member.values("c", {"$match": {"m.host": 0}}, total)
-    assert values == [sum(range(length))]
-    assert examined <= work["documents"] < examined + 10
+    for least in examined:  # the first fetch costs less than extracting the columns
+        values, work = member.values("c", {"$match": {"m.host": 0}}, total)
+        assert values == [sum(range(length))]
+        assert least <= work["documents"] < least + 10
 
 
 @pytest.mark.parametrize("stages", [[], [{"$set": {"unit": "C"}}]])
