@@ -76,6 +76,7 @@ _BY_MODULE = {
         "_SORTED_ELEMENTS_MAX": FEW,
     },
     "psdb_query.columnar.expressions.core": {"_VALUE_BYTES_MAX": SIZES},
+    "psdb_query.columnar.expressions.objects": {"_COPIED_BYTES_MAX": SIZES},
     "psdb_query.columnar.expressions.sets": {"_ELEMENTS_MAX": FEW},
     "psdb_query.columnar.fallback": {"_LOOP_STEPS_MAX": STEPS},
     "psdb_query.columnar.nested": {"_COMPARED_ELEMENTS_MAX": FEW},

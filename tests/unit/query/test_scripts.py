@@ -7,6 +7,7 @@ import os
 import random
 import resource
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -432,3 +433,13 @@ def test_where_gives_the_same_answers_with_only_the_named_fields(engine: Scripts
 def test_a_function_in_a_document_can_read_its_other_fields(engine: Scripts, source: str) -> None:
     document = {"x": 5, "f": JavaScript("function() { return obj.x; }")}
     assert engine.compile_where(source)(document, {})
+
+
+def test_derived_filters_keep_a_guard_apart(engine: Scripts) -> None:
+    guard = SimpleNamespace(paths=("k",), matches=lambda document: document["k"] > 0)
+    own = compile_filter({"a": 1, "$where": "true"}, CompileContext(javascript=engine))
+    plain = own.guarded(guard).without_scripts({})
+    for derived in (plain, plain.answered_by_index()):
+        assert derived.guard is guard
+        assert (derived.paths, derived.after_guard.paths) == ({"a", "k"}, {"a"})
+        assert [derived.matches({"a": 1, "k": k}, {}) for k in (0, 1)] == [False, True]
