@@ -85,7 +85,6 @@ class Turn(asyncio.Future[None]):
     """A place in the queue. It is done when its owner may run a slice."""
 
     claims: tuple[list[Callable[[], object]], ...]
-    task: asyncio.Task[Any] | None
 
     @property
     def is_awaited(self) -> bool:
@@ -155,16 +154,11 @@ class Scheduler:
         """Join the queue. `is_awaited` has the effect of an `awaited` block."""
         turn = Turn()
         turn.claims = ([_always],) if is_awaited else _CLAIMS.get()
-        turn.task = asyncio.current_task()
         self._queue.append(turn)
         if not self._is_running:
             self._is_running = True
             self._soon(self._resume)
         return turn
-
-    def is_queued(self, task: asyncio.Task[Any] | None) -> bool:
-        """Return whether a task waits for nothing but its turn."""
-        return task is not None and any(turn.task is task for turn in self._queue)
 
     def _soon(self, callback: Callable[[], None]) -> None:
         asyncio.get_running_loop().call_soon(callback, context=self._context)

@@ -30,7 +30,6 @@ from psdb_base.scheduling.pausing import yield_point
 from psdb_server.auth.secrets import without_secrets
 from psdb_server.declarations.table import declared
 from psdb_server.diagnostics.counters import Counters
-from psdb_server.sessions.batch_queue import BatchQueue
 from psdb_world.futures import retrieve_error, shield
 
 
@@ -99,7 +98,7 @@ class Operation[SnapshotT = Any, TransactionT = Any, ExecutionT: Execution = Any
     Attributes:
         opid: The id that `currentOp` reports and `killOp` accepts.
         spelling: The client's name for the command, which may be an alias.
-        optimizations, batch_queue: Those of its node.
+        optimizations: Those of its node.
         grants: The access granted to its user, or None if it is unrestricted.
         off_loop: It is currently evaluating on a thread other than the event loop's.
         has_paused: It has yielded at a pause point, so its admission checks may be stale.
@@ -144,7 +143,6 @@ class Operation[SnapshotT = Any, TransactionT = Any, ExecutionT: Execution = Any
     # Class-level defaults make construction cheap, and every command constructs an operation.
     ns: str
     optimizations: Optimizations
-    batch_queue: BatchQueue
     lsid: SessionId | None = None
     grants: Grants | None = None
     deadline: float | None = None
@@ -494,7 +492,7 @@ class Operations:
     """
 
     def __init__(self, clock: Clock, optimizations: Optimizations) -> None:
-        self._optimizations, self._batch_queue = optimizations, BatchQueue()
+        self._optimizations = optimizations
         self._clock = clock
         self._next = 0
         self.running: dict[int, Operation] = {}
@@ -510,7 +508,7 @@ class Operations:
         """Register an operation without counting it."""
         self._next += 1
         op = Operation(self._next, self._clock, connection, name, db)
-        op.optimizations, op.batch_queue = self._optimizations, self._batch_queue
+        op.optimizations = self._optimizations
         self.running[self._next] = op
         return op
 
@@ -521,7 +519,6 @@ class Operations:
         their context.
         """
         self.running.pop(op.opid, None)
-        self._batch_queue.leave(op)
         op.release_task()
         if op.connection is not None:
             if micros is None:

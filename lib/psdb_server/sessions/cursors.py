@@ -42,7 +42,7 @@ class CursorSource(Protocol):
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` raw documents, where 0 means no limit.
 
-        The batch is shorter at the end of the results, and may be once it exceeds `YIELD_BYTES`. An
+        The batch is shorter at the end of the results or when it exceeds the reply size limit. An
         empty list means the end, or for a tailable cursor that no document is available yet.
         """
         ...
@@ -83,8 +83,7 @@ class BatchSource:
         while (
             not self._ended
             and (not count or len(rest) <= count)
-            # A full batch reads ahead, so that its reply can report the end of the results.
-            and self._rest_bytes <= (REPLY_BATCH_BYTES_MAX if len(rest) == count else YIELD_BYTES)
+            and self._rest_bytes <= REPLY_BATCH_BYTES_MAX
         ):
             try:
                 batch = await anext(self._batches)
@@ -202,35 +201,30 @@ class Cursor(Struct, eq=False):
         documents = self.pending
         self.pending, size = [], None
         if not count or len(documents) < count:
-            size = await self._fill(op, documents, count)
+            wanted = count - len(documents) if count else _BATCH_DOCUMENTS
+            size = _size(documents)
+            while wanted > 0:
+                if self.spilled:
+                    more = self.spilled.take()
+                    await op.yield_point(len(more) // 16 + 1)
+                else:
+                    more = await self.source.fetch(op, min(wanted, _BATCH_DOCUMENTS))
+                documents += more
+                size += _size(more)
+                if count:
+                    wanted -= len(more)
+                if not more or self._is_drained or size > REPLY_BATCH_BYTES_MAX:
+                    break
+            op.verify_acquisition()
+            if size > YIELD_BYTES and op.connection is not None:
+                self.pending = documents  # in case the wait is interrupted
+                await op.connection.wait_to_reply(size)
         taken = _fitting(documents, count, size)
         self.pending = documents[taken:]
         self.returned += taken
         if self.memory is not None and not self.exhausted:
             await self.memory.settle(self, op)
         return documents[:taken]
-
-    async def _fill(self, op: Operation, documents: list[bytes], count: int) -> int:
-        """Extend a batch from the source, and return its size."""
-        size, reported = _size(documents), 0
-        while (wanted := count - len(documents) if count else _BATCH_DOCUMENTS) > 0:
-            if self.spilled:
-                more = self.spilled.take()
-                await op.yield_point(len(more) // 16 + 1)
-            else:
-                more = await self.source.fetch(op, min(wanted, _BATCH_DOCUMENTS))
-            documents += more
-            size += _size(more)
-            if size > reported + YIELD_BYTES:
-                reported, self.pending = size, documents  # in case a wait is interrupted
-                if not (turn := op.batch_queue.grown(op)).done():
-                    await op.watch(turn)
-            if not more or self._is_drained or size > REPLY_BATCH_BYTES_MAX:
-                break
-        op.verify_acquisition()
-        if size > YIELD_BYTES and op.connection is not None:
-            await op.connection.wait_to_reply(size)
-        return size
 
     async def spill(self, op: Operation, files: ResultFiles, seconds: float) -> None:
         """Move the remaining results to files, and release the source if it ends in time."""
