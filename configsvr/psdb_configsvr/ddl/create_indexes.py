@@ -48,8 +48,8 @@ class IndexBuild(Coordinator[ClusterContext]):
     _refusal: MongoError | None = None
     _failing_since: float | None = None
     is_rolling_back = False
-    saw_rollback = False
-    """Whether another build's rollback has ended since this one last sent its command."""
+    rolled_back: tuple[str, ...] = ()
+    """The indexes that rollbacks have dropped since this build last sent its command."""
 
     async def begin(self) -> bool:
         """Find the new indexes. One in which the shards differed beforehand is left as it is."""
@@ -103,7 +103,7 @@ class IndexBuild(Coordinator[ClusterContext]):
             self.is_rolling_back = True
             await shield(self.service.start(alter.ALTER, self.context, state).answer)
             for other in self._builds_of_collection():
-                other.saw_rollback = True
+                other.rolled_back += tuple(self.document["new"])
         await self.finish()
         self.fail(self._refusal or self._stale())
 
@@ -116,7 +116,7 @@ class IndexBuild(Coordinator[ClusterContext]):
             repeated |= {Code.COLLECTION_UUID_MISMATCH}
         owners, shards = chunk_map.owners, sorted(alter.recipients(self.context, chunk_map))
         sent = (alter.send(self.context, chunk_map, shard, command) for shard in shards)
-        self.saw_rollback = False
+        self.rolled_back = ()
         outcomes = await asyncio.gather(*sent, return_exceptions=True)
         replies, refusal = {}, None
         for shard, outcome in zip(shards, outcomes, strict=True):
@@ -134,7 +134,10 @@ class IndexBuild(Coordinator[ClusterContext]):
         return replies
 
     def _has_met_rollback(self) -> bool:
-        return self.saw_rollback or any(one.is_rolling_back for one in self._builds_of_collection())
+        """Return whether a rollback drops or has dropped one of this command's indexes."""
+        running = [one.document for one in self._builds_of_collection() if one.is_rolling_back]
+        dropped = [*self.rolled_back, *(name for state in running for name in state["new"])]
+        return any(spec.get("name") in dropped for spec in self._specs())
 
     async def _is_built(self, ns: str) -> bool:
         """Return whether all owners have the indexes. Raises if the name has changed."""

@@ -64,3 +64,15 @@ async def test_a_build_that_a_client_aborts_fails(cluster):
         await cluster.reply(DB, dropIndexes="c", index="a_1")
         assert (await build)["codeName"] == "IndexBuildAborted"
     assert all("a_1" not in cluster.indexes(shard) for shard in (A, B))
+
+
+@scripted
+async def test_a_client_aborts_a_build_after_the_rollback_of_another_index(cluster):
+    await on_two_shards(cluster, numbered([1], x=[1], y=[1]) + numbered([101]))
+    with first_build_runs_until_it_is_aborted():
+        build = asyncio.ensure_future(create(cluster, VALID))
+        assert await is_waiting(build)
+        assert (await create(cluster, PARALLEL))["codeName"] == "CannotIndexParallelArrays"
+        await cluster.reply(DB, dropIndexes="c", index="a_1")
+        assert (await build).get("codeName") == "IndexBuildAborted"
+    assert all("a_1" not in cluster.indexes(shard) for shard in (A, B))
