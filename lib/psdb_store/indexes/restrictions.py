@@ -25,6 +25,8 @@ _WILDCARD_ARRAY: Final = 7246301
 _MEASUREMENT_ARRAY: Final = 5930501
 _NO_GEO_KEYS: Final = 16755
 _INVALID_LOCATION: Final = 16804
+_ONLY_MULTIKEY: Final = frozenset(("2dsphere", "hashed", "wildcard"))
+"""These kinds reject only multikey documents. A polygon is one, because it covers several cells."""
 
 
 def restriction_error(
@@ -40,8 +42,8 @@ def restriction_error(
     if index.kind not in _KINDS:
         return None
     is_version_1 = index.spec.get("2dsphereIndexVersion") == 1
-    if arrays is None and index.kind != "text" and not is_version_1:
-        return None  # a shape other than a point has several keys, and so counts as an array
+    if arrays is None and index.kind in _ONLY_MULTIKEY and not is_version_1:
+        return None
     if index.partial is not None and not index.partial.matches(doc, {}):
         return None
     check = _check_2dsphere_1 if is_version_1 else _KINDS[index.kind]
