@@ -31,7 +31,8 @@ if TYPE_CHECKING:
     from psdb_shardsvr.planning.nodes import Node
     from psdb_shardsvr.planning.stages.scanning import Stage
 
-BATCH_SIZE_MAX: Final = 1024
+BATCH_SIZE_MAX: Final = 256
+"""A batch is decoded at once, whatever the size of its documents."""
 
 
 class CandidateSorter(Sorter):
