@@ -43,7 +43,7 @@ from psdb.sync.verification import Verifier
 _NEW: Final = "a new sync"
 _FLAGS: Final = {
     "allowLateWrites": ("commit", "reverse"),
-    "allowUnmatched": (_NEW,),
+    "allowUnmatched": (_NEW, "resume", "verify", "commit"),
     "blockSource": ("commit",),
     "exclude": (_NEW,),
     "include": (_NEW,),
@@ -91,9 +91,9 @@ def _pause(_job: Job, directory: Path, _options: argparse.Namespace) -> int:
     return 0
 
 
-def _resume(job: Job, directory: Path, _options: argparse.Namespace) -> int:
+def _resume(job: Job, directory: Path, options: argparse.Namespace) -> int:
     write_request(directory, RUN)
-    return _run_job(job, directory, attach=True)
+    return _run_job(job, directory, attach=True, allows_unmatched=options.allowUnmatched)
 
 
 def _commit(job: Job, directory: Path, options: argparse.Namespace) -> int:
@@ -120,7 +120,7 @@ def _commit(job: Job, directory: Path, options: argparse.Namespace) -> int:
     elif request == COMMIT:
         _check_bypass(job)
     write_request(directory, request)
-    return _run_job(job, directory, attach=True)
+    return _run_job(job, directory, attach=True, allows_unmatched=options.allowUnmatched)
 
 
 def _commit_request(options: argparse.Namespace) -> str:
@@ -143,16 +143,15 @@ def _check_bypass(job: Job) -> None:
             raise
 
 
-def _verify(job: Job, directory: Path, _options: argparse.Namespace) -> int:
+def _verify(job: Job, directory: Path, options: argparse.Namespace) -> int:
     with Deployment(job.source) as source, Deployment(job.target) as target:
-        pattern_check.require_matches(source, job)
+        problems = [] if options.allowUnmatched else list(pattern_check.unmatched(source, job))
         transfer = Transfer(source, target, job, save=lambda: None)
         verifier = Verifier(transfer, following=is_running(directory))
         namespaces = sorted({*job.namespaces(), *transfer.source_namespaces()})
         comparisons = {ns: verifier.compare(ns) for ns in namespaces}
-        problems = []
         if job.phase == COMMITTED:
-            problems = _late_writes(source, job, must_know=False)
+            problems += _late_writes(source, job, must_know=False)
             if job.users:
                 absent = accounts.missing(source, target)
                 problems += [f"{account} is missing on the target" for account in absent]
@@ -293,7 +292,9 @@ def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:
     return stored
 
 
-def _run_job(job: Job, directory: Path, *, attach: bool = False) -> int:
+def _run_job(
+    job: Job, directory: Path, *, attach: bool = False, allows_unmatched: bool = False
+) -> int:
     """Run a job. If another process runs it, fail or, with `attach`, leave the request to it."""
     with run_lock(directory) as acquired:
         if not acquired:
@@ -302,6 +303,7 @@ def _run_job(job: Job, directory: Path, *, attach: bool = False) -> int:
             raise SyncError("another process is running this sync: see `psdb sync status`")
         if attach:
             job = Job.read(directory)  # the previous process may have saved it since
+        job.patterns_accepted |= allows_unmatched
         if job.phase == COMMITTED:
             print_message("this sync is already committed")
             return 0

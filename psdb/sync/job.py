@@ -139,6 +139,9 @@ class Job:
                 raise SyncError(f"{path} is not a sync that this version can read")
             if version == 1:
                 fields |= {"views": None, "outdated_masks": bool(fields["mask"])}
+            if version < 3:  # only the report of the commit records a write block
+                report = " ".join(fields.get("outcome", ()))
+                fields["has_blocked_source"] = "the switch took" in report
             fields["collections"] = {
                 ns: CollectionProgress(**progress) for ns, progress in fields["collections"].items()
             }

@@ -22,16 +22,20 @@ _FORM: Final = "a namespace is written as DATABASE.COLLECTION, as in 'shop.*'"
 
 def require_matches(source: Deployment, job: Job) -> None:
     """Raise SyncError if a pattern has no effect on the copy, unless the job is exempt."""
-    if job.patterns_accepted:
-        return
-    if problems := list(_problems(source, job)):
+    if problems := list(unmatched(source, job)):
+        remedy = "Nothing was copied. Correct the pattern"
+        if job.namespaces():
+            remedy = "The target keeps what was copied. Correct the pattern in a new sync"
         raise SyncError(
-            "\n".join(problems) + "\nNothing was copied. Correct the pattern, or start the sync "
-            "with --allowUnmatched if it names data that does not exist yet"
+            "\n".join(problems) + f"\n{remedy}, or add --allowUnmatched if it names data that does "
+            "not exist yet"
         )
 
 
-def _problems(source: Deployment, job: Job) -> Iterator[str]:
+def unmatched(source: Deployment, job: Job) -> Iterator[str]:
+    """Describe each pattern that has no effect on the copy, unless the job is exempt."""
+    if job.patterns_accepted:
+        return
     selection, is_view = Selection(job), catalog.namespaces(source)
     selected = list(filter(selection.includes, is_view))
     for pattern in job.include:

@@ -60,8 +60,7 @@ class Runner:
             self._follower = self._retry(partial(Follower, transfer, job.token))
             job.token = self._follower.token
         try:
-            self._retry(partial(pattern_check.require_matches, transfer.source, job))
-            job.patterns_accepted = True
+            self._check_patterns()
             if job.uuids is None:
                 self._retry(transfer.renames.survey)
             if job.views is None or job.outdated_masks:
@@ -80,6 +79,16 @@ class Runner:
         finally:
             if self._follower is not None:
                 self._follower.close()
+
+    def _check_patterns(self) -> None:
+        try:
+            self._retry(partial(pattern_check.require_matches, self._transfer.source, self._job))
+        except SyncError:
+            # A refused commit must not take effect at the next start.
+            if read_request(self._directory) in COMMITS:
+                write_request(self._directory, RUN)
+            raise
+        self._job.patterns_accepted = True
 
     def _upgrade_job(self) -> None:
         """Continue a job of format 1, which did not list its views and masked differently."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from integration.sync.harness import Sync
 from psdb.cli.options import build_parser
 from psdb.sync import command
+from psdb.sync.job import RUN, read_request
 from support.errors import code_of
 from support.waiting import wait_until
 
@@ -57,6 +59,44 @@ def test_a_pattern_can_name_data_that_arrives_later(make_pair):
     pair.source.accounts.insert_one({"iban": IBAN})
     pair.sync.commit("--keepSourceOpen")
     assert pair.target.accounts.find_one()["iban"] != IBAN
+
+
+def store_in_format_2(sync, **changes):
+    path = sync.directory / "job.json"
+    job = json.loads(path.read_text()) | {"format": 2} | changes
+    for name in ("former_names", "has_blocked_source", "last_rename", "patterns_accepted", "uuids"):
+        del job[name]
+    path.write_text(json.dumps(job))
+
+
+@pytest.mark.workload
+def test_an_unmatched_pattern_of_a_stored_sync_is_reported_and_can_be_accepted(make_pair):
+    pair = make_pair("psdb-psdb")
+    sync, include = pair.sync, [f"{pair.source.name}.*", "later.*"]
+    pair.source.accounts.insert_one({"_id": 1})
+    sync.copy_and_stop()
+    store_in_format_2(sync, include=include)
+    for action in ("resume", "commit"):
+        code, output = sync.run(action)
+        assert code == 1
+        assert "'later.*' matches no collection" in output
+        assert "Nothing was copied" not in output
+        assert read_request(sync.directory) == RUN  # or the next start would block the source
+    pair.source.accounts.insert_one({"_id": 2})
+    sync.start("resume", "--allowUnmatched")
+    wait_until(lambda: pair.target.accounts.count_documents({}) == 2)
+    sync.kill()
+    store_in_format_2(sync)
+    sync.commit("--allowUnmatched")
+
+    store_in_format_2(sync)
+    assert "has blocked the source" in sync.run("commit", "--keepSourceOpen")[1]
+    sync.succeed("commit", "--allowLateWrites")
+    code, output = sync.run("verify")
+    assert code == 1
+    assert "'later.*' matches no collection" in output
+    assert f"{pair.source.name}.accounts" in output  # the documents were compared too
+    sync.succeed("verify", "--allowUnmatched")
 
 
 @pytest.mark.workload
