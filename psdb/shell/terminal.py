@@ -6,7 +6,7 @@ import os
 import re
 import select
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -71,7 +71,7 @@ class Terminal(Completer):
         keys.add("c-@")(_end_input)  # a Ctrl-D that precedes the prompt arrives as a null byte
         # The terminal's report of its cursor position could be taken for the rest of a paste.
         os.environ["PROMPT_TOOLKIT_NO_CPR"] = "1"
-        self._editor: PromptSession[str] = PromptSession(
+        editor: PromptSession[str] = PromptSession(
             history=self._history,
             completer=self,
             complete_while_typing=False,
@@ -79,13 +79,15 @@ class Terminal(Completer):
             enable_suspend=True,
             key_bindings=keys,
         )
+        # The editor would draw its screen into redirected output, as in `psdb shell | tee log`.
+        self._read_line: Callable[[str], str] = editor.prompt if sys.stdout.isatty() else input
 
     def read_program(self) -> tuple[Program, bool]:
         """Read a complete statement or a whole paste, and return whether Ctrl-D has followed it.
 
         Raises EOFError if nothing complete precedes Ctrl-D, and ScriptError for invalid input.
         """
-        text = self._editor.prompt(_prompt(self._session))
+        text = self._read_line(_prompt(self._session))
 
         def program() -> Program:
             return translate("input" if "\n" in text else "", text, may_continue=True)
@@ -95,7 +97,7 @@ class Terminal(Completer):
                 if not (self._has_keys or _has_input(_PASTE_SECONDS)):
                     with suppress(UnfinishedError):
                         return program(), False
-                text += f"\n{self._editor.prompt('... ')}"
+                text += f"\n{self._read_line('... ')}"
         except EOFError:
             with suppress(UnfinishedError):
                 return program(), True

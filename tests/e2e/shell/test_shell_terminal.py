@@ -66,6 +66,18 @@ def opened(server, home, kind):
             os.close(theirs)
 
 
+def test_redirected_output_has_only_prompts_and_results(server, tmp_path):
+    ours, theirs = os.openpty()
+    env = os.environ | {"HOME": str(tmp_path), "TERM": "xterm"}
+    try:
+        os.write(ours, b"6 *\n7\nexit\n")
+        output = subprocess.check_output([*SHELL, server.uri], stdin=theirs, env=env, timeout=60)
+    finally:
+        os.close(ours)
+        os.close(theirs)
+    assert output.decode().splitlines()[1:] == ["test> ... ... 42"]
+
+
 def test_tab_and_pasted_lines(terminal, items):
     terminal.type("db.li\tcountD\t)\r", until="3\r\npasted> ")
     paste = "db['line-items'].find()\r\t\t.sort({_id: \t-1})\r\t.limit(1)\r"
