@@ -7,7 +7,6 @@ files named by their `_FILE` variants), as in MongoDB's container image. These v
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from getpass import getpass
@@ -15,6 +14,7 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.text_files import TextError, read_text_file
+from psdb_world.platforms import system
 
 type AdminCommand = Callable[[Document], Awaitable[Document]]
 """Runs a command on the `admin` database."""
@@ -58,10 +58,7 @@ def _value(environment: Mapping[str, str], name: str) -> str | None:
 
 def can_prompt() -> bool:
     """Return whether this process runs in a terminal's foreground."""
-    try:
-        return sys.stdout.isatty() and os.tcgetpgrp(0) == os.getpgrp()
-    except OSError:
-        return False
+    return sys.stdout.isatty() and system.is_in_foreground()
 
 
 def prompt() -> tuple[str, str] | None:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 import trustme
 from pymongo.errors import ExecutionTimeout
+
+from psdb.launch import first_user
 
 
 def test_diagnostics_describe_the_machine(start):
@@ -15,6 +19,11 @@ def test_diagnostics_describe_the_machine(start):
     assert status["extra_info"]["user_time_us"] > 0
     client.app.notes.insert_one({})
     assert client.app.command("dbStats")["fsTotalSize"] > 0
+
+
+def test_a_server_that_prints_to_a_terminal_prompts_only_if_it_reads_one(monkeypatch):
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    assert not first_user.can_prompt()
 
 
 def test_scripts_run_and_can_be_interrupted(start):

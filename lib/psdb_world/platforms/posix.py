@@ -208,6 +208,14 @@ def on_stop_signal(callback: Callable[[], None]) -> None:
         _running_loop().add_signal_handler(number, callback)
 
 
+def is_in_foreground() -> bool:
+    """Return whether standard input is a terminal that this process may read."""
+    try:
+        return os.tcgetpgrp(0) == os.getpgrp()
+    except OSError:
+        return False
+
+
 def ignore_interrupts() -> None:
     """Stop reacting to Ctrl-C. Unlike SIG_IGN, this is not inherited by child processes."""
     _running_loop().add_signal_handler(signal.SIGINT, lambda: None)

@@ -224,6 +224,11 @@ def on_stop_signal(callback: Callable[[], None]) -> None:
         signal.signal(number, lambda *_: loop.is_closed() or loop.call_soon_threadsafe(callback))
 
 
+def is_in_foreground() -> bool:
+    """A console has no job control, so each of its processes may read it."""
+    return os.isatty(0)
+
+
 def ignore_interrupts() -> None:
     signal.signal(signal.SIGINT, lambda *_: None)
 
