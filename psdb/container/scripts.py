@@ -6,6 +6,7 @@ variables, functions and options. An `exit` therefore skips the later scripts, w
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shlex
 import signal
@@ -20,6 +21,8 @@ from urllib.parse import quote, urlsplit
 from psdb_base.identifiers.addresses import split_address
 
 SUFFIXES: Final = (".js", ".sh")
+_PROGRESS_DESCRIPTOR_MIN: Final = 150
+"""Above the descriptors that scripts usually redirect."""
 _PROLOGUE: Final = """\
 set -Eeuo pipefail
 _js_escape() { python -ISc 'import json, sys; print(json.dumps(sys.argv[1]))' "$1"; }
@@ -36,7 +39,9 @@ def run_all(paths: list[Path], uri: str, environment: dict[str, str]) -> None:
     address = parts._replace(path=f"/{quote(environment['MONGO_INITDB_DATABASE'], safe='')}")
     _, port = split_address(parts.netloc.split(",")[0])
     lines = [_PROLOGUE, f"mongo=(mongosh --host 127.0.0.1 --port {port} --quiet)"]
-    with tempfile.NamedTemporaryFile() as current:
+    with tempfile.TemporaryFile() as file:  # it has no name, because a script may empty /tmp
+        descriptor = fcntl.fcntl(file, fcntl.F_DUPFD_CLOEXEC, _PROGRESS_DESCRIPTOR_MIN)
+    with os.fdopen(descriptor, "rb") as started:
         for path in paths:
             if path.suffix not in SUFFIXES:
                 lines.append(shlex.join(["echo", f"ignoring {path}"]))
@@ -44,12 +49,13 @@ def run_all(paths: list[Path], uri: str, environment: dict[str, str]) -> None:
             shell = ["mongosh", "--quiet", "--norc", address.geturl(), "--file"]
             lines += [
                 f"f={shlex.quote(str(path.absolute()))}",
-                f'echo "running $f"; printf %s "$f" >| {shlex.quote(current.name)}',
+                f'echo "running $f"; printf "\\0%s" "$f" >&{descriptor}',
                 f'{shlex.join(shell) if path.suffix == ".js" else "."} "$f"',
             ]
         sys.stdout.flush()
-        code = _run(["bash", "-c", "\n".join(lines), "docker-entrypoint.sh"], environment)
-        last = os.fsdecode(current.read())
+        code = _run("\n".join(lines), environment, descriptor)
+        started.seek(0)
+        last = os.fsdecode(started.read()).rpartition("\0")[2]
     scripts = [str(path.absolute()) for path in paths if path.suffix in SUFFIXES]
     if code:
         raise ScriptError(f"{last} has failed with the exit code {code}")
@@ -59,8 +65,11 @@ def run_all(paths: list[Path], uri: str, environment: dict[str, str]) -> None:
         )
 
 
-def _run(command: list[str], environment: dict[str, str]) -> int:
-    with subprocess.Popen(command, env=environment, start_new_session=True) as shell:  # noqa: S603
+def _run(program: str, environment: dict[str, str], descriptor: int) -> int:
+    command = ["bash", "-c", program, "docker-entrypoint.sh"]
+    with subprocess.Popen(  # noqa: S603 -- the operator's scripts
+        command, env=environment, pass_fds=[descriptor], start_new_session=True
+    ) as shell:
         try:
             return shell.wait()
         except KeyboardInterrupt, SystemExit:  # the container is being stopped

@@ -2,6 +2,7 @@
 
 import os
 import sys
+import tempfile
 
 import pytest
 
@@ -28,6 +29,7 @@ def run(directory, *texts):
     ("set +eu; cd /", "false; echo $PWD$NONE", "/"),
     ("", "#!/bin/sh\necho {1,2} $#", "1 2 0"),
     ("", 'basename "$f"', "1.sh"),
+    ("exec 3>&1 4>&1 5>&1 6>&1 7>&1 8>&1 9>&1", "echo redirected", "redirected"),
     ("", 'echo "${mongo[@]}"', "mongosh --host 127.0.0.1 --port 5 --quiet"),
 ])  # fmt: skip
 def test_scripts_share_one_shell(tmp_path, capfd, first, second, printed):
@@ -43,6 +45,16 @@ def test_scripts_share_one_shell(tmp_path, capfd, first, second, printed):
 def test_a_failure_ends_the_initialization(tmp_path, text):
     with pytest.raises(ScriptError, match=r"0\.sh"):
         run(tmp_path, text, "true")
+
+
+@pytest.mark.workload
+def test_a_script_may_empty_the_temporary_directory(tmp_path, monkeypatch):
+    (temporary := tmp_path / "tmp").mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(temporary))
+    clean = f"rm -rf '{temporary}'/*"
+    run(tmp_path, clean, "true")
+    with pytest.raises(ScriptError, match=r"1\.sh has ended the shell"):
+        run(tmp_path, clean, "exit 0", "true")
 
 
 @pytest.mark.workload
