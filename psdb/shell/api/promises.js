@@ -24,7 +24,7 @@ const handled = new WeakSet();
 let promiseCount = 0;
 let taskStart = TOP_LEVEL;
 let job = null; // the running job: its `taskStart`, and how many milliseconds it has slept
-const nestedSleeps = []; // the duration of each `sleep` that has jobs on top of it
+const nestedSleeps = []; // each `sleep` with jobs on top: its duration, and how long they slept
 let sleepResult;
 
 // `await` and `then` both read this property, which is the only sign that a promise has a handler.
@@ -63,7 +63,8 @@ function runTask(task) {
 
 function runJob(run = native.runJob) {
   const outer = job;
-  job = { taskStart, slept: 0 };
+  // A `sleep` runs the jobs that are ready, so a job that follows it begins at its end.
+  job = { taskStart, slept: nestedSleeps.at(-1)?.elapsed ?? 0 };
   try {
     return run();
   } finally {
@@ -141,22 +142,28 @@ exports.sleep = (milliseconds) => {
 function sleepInJob(duration, deadline) {
   job.slept += duration;
   // The job below this one should wake first, but cannot continue until this one has ended.
-  if (job.slept > nestedSleeps.at(-1)) {
+  const below = nestedSleeps.at(-1);
+  if (job.slept > below?.duration) {
     throw unsupported("overlapping calls of sleep outside the bodies of async functions");
   }
   if (nestedSleeps.length === NESTED_SLEEPS_MAX) return;
-  nestedSleeps.push(duration);
+  if (below) below.elapsed = job.slept;
+  const own = { duration, elapsed: 0 };
+  nestedSleeps.push(own);
   try {
-    while (step(deadline));
+    // Once a job has slept as long as this one, whatever follows it would overtake this one.
+    while (step(deadline) && !(own.elapsed && own.elapsed >= duration));
   } finally {
     nestedSleeps.pop();
   }
 }
 
 // Return a function that calls `callee`, and says whether the caller must await `slept()`. A
-// script can have a `sleep` of its own, and a function that has not yet awaited can simply block.
+// script can have a `sleep` of its own. A function that has not yet awaited can simply block,
+// unless it runs on top of a sleeping job, which could then not wake in time.
 exports.defers = (callee) => (...parts) => {
-  const isDeferred = callee === exports.sleep && job?.taskStart === taskStart;
+  const mustAwait = job?.taskStart === taskStart || nestedSleeps.length > 0;
+  const isDeferred = callee === exports.sleep && mustAwait;
   sleepResult = isDeferred
     ? new Promise((wake) => (exports.setTimeout(wake, Number(parts[0]) || 0).isSleep = true))
     : callee(...parts);

@@ -47,6 +47,15 @@ COPIES = (
     """async function slowCopy() { await 0; sleep(5); sleep(5); copy() }
     { slowCopy(); (async () => { await 0; sleep(500); db.c.drop() })() }""",
     "{ slowCopy() }",
+    """async function wait(milliseconds) { sleep(milliseconds) }
+    { (async () => { await 0; await wait(50); copy() })();
+      (async () => { await 0; await wait(500); db.c.drop() })() }""",
+    """async function wait(milliseconds) { sleep(milliseconds) }
+    { (async () => { await 0; await wait(50); copy() })();
+      (async () => { await 0; for (let n = 0; n < 20; n++) await wait(25); db.c.drop() })() }""",
+    """{ const wait = milliseconds => sleep(milliseconds);
+      (async () => { await 0; wait(50); copy() })();
+      (async () => { for (let n = 0; n < 8; n++) { await 0; wait(25) } db.c.drop() })() }""",
     "Promise.all(Array.from({length: 3000}, async () => { await 0; sleep(1) })).then(copy)",
     "class A {} class B extends A {} const b = new B()\nif (b instanceof B) copy()",
     "class C{}function g(){return C}if(g){}let h=g\nif (h() === C) copy()",
@@ -165,6 +174,8 @@ ERRORS = {
     "exit 1": "expected no argument",
     "(async () => { await 0; main(); sleep(20); db.c.drop() })()": "TypeError",
     "{ setTimeout(() => sleep(50)); setTimeout(() => { sleep(99); db.c.drop() }) }": "overlapping",
+    "{ const wait = n => sleep(n); setTimeout(() => wait(50)); setTimeout(async () => "
+    "{ wait(30); await 0; wait(30); db.c.drop() }) }": "overlapping",
     "db = 5": "only be set to a database",
 }
 
