@@ -3,6 +3,9 @@
 A request whose cursor does not fit finishes the query into temporary files before it replies. That
 frees the state of every kind of stage. It needs no background task, runs with the request's own
 privileges and snapshot, and delays no other client.
+
+Requests take turns, so many of them would each hold a nearly full batch at the same time. Beyond a
+total, a `getMore` returns what it has. A queue would make a small result wait behind all exports.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from psdb_base.limits import REPLY_BATCH_BYTES_MAX
 from psdb_server.sessions.footprint import footprint
 from psdb_server.sessions.spilled_results import ResultFiles, SpilledResults
 
@@ -24,6 +28,7 @@ _BRIEF_SECONDS: Final = 0.02
 """A few brief requests cannot have built much, so they do not pay for an estimate."""
 _SPILL_SECONDS: Final = 2.0
 _CLOSING_BUDGETS: Final = 8
+_FILLING_BYTES_MAX: Final = 2 * REPLY_BATCH_BYTES_MAX
 
 
 class Cursor(Protocol):
@@ -47,17 +52,27 @@ class Cursor(Protocol):
 
 
 class CursorMemory:
-    """The charges of one server's cursors."""
+    """The charges of one server's cursors.
+
+    Attributes:
+        filling: The size of each large batch that a `getMore` is filling.
+    """
 
     def __init__(self, disk: Disk, parameters: Mapping[str, Any]) -> None:
         self._files = ResultFiles(disk)
         self._parameters = parameters
         self._unestimated: set[Cursor] = set()
         self.used_bytes = 0
+        self.filling: dict[Cursor, int] = {}
 
     @property
     def _budget_bytes(self) -> int:
         return int(self._parameters["idleCursorMemoryMB"]) << 20
+
+    def may_fill(self, cursor: Cursor, size_bytes: int) -> bool:
+        """Note the size of a cursor's unfinished batch, and return whether it may grow."""
+        self.filling[cursor] = size_bytes
+        return sum(self.filling.values()) <= _FILLING_BYTES_MAX
 
     async def settle(self, cursor: Cursor, op: Operation) -> None:
         """Charge a cursor that a request leaves open, and spill it if it exceeds the budget."""

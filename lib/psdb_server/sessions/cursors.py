@@ -42,8 +42,8 @@ class CursorSource(Protocol):
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` raw documents, where 0 means no limit.
 
-        The batch is shorter at the end of the results or when it exceeds the reply size limit. An
-        empty list means the end, or for a tailable cursor that no document is available yet.
+        The batch may be shorter, as when it has many bytes. An empty list means the end, or for a
+        tailable cursor that no document is available yet.
         """
         ...
 
@@ -83,7 +83,8 @@ class BatchSource:
         while (
             not self._ended
             and (not count or len(rest) <= count)
-            and self._rest_bytes <= REPLY_BATCH_BYTES_MAX
+            # With exactly `count` documents, only reading on shows whether the cursor ends.
+            and self._rest_bytes <= (REPLY_BATCH_BYTES_MAX if len(rest) == count else YIELD_BYTES)
         ):
             try:
                 batch = await anext(self._batches)
@@ -201,20 +202,11 @@ class Cursor(Struct, eq=False):
         documents = self.pending
         self.pending, size = [], None
         if not count or len(documents) < count:
-            wanted = count - len(documents) if count else _BATCH_DOCUMENTS
-            size = _size(documents)
-            while wanted > 0:
-                if self.spilled:
-                    more = self.spilled.take()
-                    await op.yield_point(len(more) // 16 + 1)
-                else:
-                    more = await self.source.fetch(op, min(wanted, _BATCH_DOCUMENTS))
-                documents += more
-                size += _size(more)
-                if count:
-                    wanted -= len(more)
-                if not more or self._is_drained or size > REPLY_BATCH_BYTES_MAX:
-                    break
+            try:
+                size = await self._fill(op, documents, count)
+            finally:
+                if self.memory is not None:
+                    self.memory.filling.pop(self, None)
             op.verify_acquisition()
             if size > YIELD_BYTES and op.connection is not None:
                 self.pending = documents  # in case the wait is interrupted
@@ -225,6 +217,24 @@ class Cursor(Struct, eq=False):
         if self.memory is not None and not self.exhausted:
             await self.memory.settle(self, op)
         return documents[:taken]
+
+    async def _fill(self, op: Operation, documents: list[bytes], count: int) -> int:
+        """Extend a batch from the source, and return its size."""
+        size = _size(documents)
+        while (wanted := count - len(documents) if count else _BATCH_DOCUMENTS) > 0:
+            if self.spilled:
+                more = self.spilled.take()
+                await op.yield_point(len(more) // 16 + 1)
+            else:
+                more = await self.source.fetch(op, min(wanted, _BATCH_DOCUMENTS))
+            documents += more
+            size += _size(more)
+            if not more or self._is_drained or size > REPLY_BATCH_BYTES_MAX:
+                break
+            # A first batch has no budget, and must be full: its client may read no other.
+            if size > YIELD_BYTES and self.memory and not self.memory.may_fill(self, size):
+                break
+        return size
 
     async def spill(self, op: Operation, files: ResultFiles, seconds: float) -> None:
         """Move the remaining results to files, and release the source if it ends in time."""
