@@ -70,11 +70,9 @@ def _copying(compute: _Compute, expr: Expr, scope: ColumnScope) -> Column:
     for operand in operands:
         if OBJECT in operand.kinds:
             first = encoded(operand.take(np.flatnonzero(operand.tags == OBJECT)[:1]))
-            size = first.buffer.int32[first.offsets[0]]
             # A stored object is copied together with the rest of its record.
-            require(
-                (len(first.buffer.raw) if operand.heap.is_stored else size) <= _COPIED_BYTES_MAX
-            )
+            record_bytes = len(first.buffer.raw) if operand.heap.is_stored else 0
+            require(max(record_bytes, first.buffer.int32[first.offsets[0]]) <= _COPIED_BYTES_MAX)
     return _in_parts(compute, operands)
 
 

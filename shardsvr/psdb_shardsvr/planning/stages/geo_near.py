@@ -194,7 +194,7 @@ class Nearest(Stage):
 
     __slots__ = (
         "_collection",
-        "_fields",
+        "_field_reader",
         "_filter",
         "_floor",
         "_found",
@@ -211,7 +211,7 @@ class Nearest(Stage):
         super().__init__()
         self._collection = collection = query.state
         fields = [target.path.partition(".")[0]]
-        self._fields = FieldReader(collection, fields, query.filter.context.uses)
+        self._field_reader = FieldReader(collection, fields, query.filter.context.uses)
         self._target = target
         self._filter = selector
         # The latest state needs no visibility checks, so its index can be read directly.
@@ -334,7 +334,7 @@ class Nearest(Stage):
 
     def _rank(self, records: list[Record]) -> None:
         """Queue the matching records, but none that a write has moved nearer than a result."""
-        measured = map(self._target.distance, self._fields.documents(records))
+        measured = map(self._target.distance, self._field_reader.documents(records))
         distances = {
             record: distance
             for record, distance in zip(records, measured, strict=True)

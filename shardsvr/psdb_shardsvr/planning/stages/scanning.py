@@ -249,14 +249,14 @@ class Selector:
         orphans: The number of records that the guard has rejected.
     """
 
-    __slots__ = ("_env", "_fields", "_filter", "_guard", "_state", "orphans")
+    __slots__ = ("_env", "_field_reader", "_filter", "_guard", "_state", "orphans")
 
     def __init__(self, query: Query, filter_: Filter) -> None:
         self._env = query.env
         self._state = query.state
         self._guard = filter_.guard
         self._filter = filter_.after_guard
-        self._fields: FieldReader | None = None
+        self._field_reader: FieldReader | None = None
         self.orphans = 0
 
     def flags_of(self, rids: list[int]) -> list[int]:
@@ -312,9 +312,10 @@ class Selector:
             return [record for record in records if self._passes(record)]
         if LargeDocuments.seen and any(len(record.raw) >= LARGE_BYTES for record in records):
             return [record for record in paced(records) if self._passes(record)]
-        if self._fields is None:
-            self._fields = FieldReader(self._state, self._filter.fields, self._filter.context.uses)
-        docs = self._fields.documents(records)
+        if self._field_reader is None:
+            fields, uses = self._filter.fields, self._filter.context.uses
+            self._field_reader = FieldReader(self._state, fields, uses)
+        docs = self._field_reader.documents(records)
         kept = self._filter.batch(docs, self._env)
         if len(kept) == len(docs):
             return records
