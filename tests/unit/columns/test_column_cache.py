@@ -193,7 +193,7 @@ def test_nested_values_of_a_paged_collection_need_no_records(monkeypatch, unusua
         engine = await open_engine(world, eager_documents=0, unpaged_ratio=0)
         monkeypatch.setattr(ColumnReader, "_is_small", False)
         c = await engine.create_collection("db", "c", {})
-        values = [{"b": [{"c": n if n else unusual}]} for n in range(150)]
+        values = [{"b": [{"c": n or unusual}]} for n in range(150)]
         await put(engine, c, *({"_id": n, "a": a} for n, a in enumerate(values)))
         await engine.checkpoint()
         engine.record_cache.make_room(10**10)
