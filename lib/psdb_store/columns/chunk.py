@@ -63,11 +63,6 @@ class PagedRows:
         rids = span if type(span) is range and len(span) == len(self._rids) else self._rids.tolist()
         return self._pinned.cold_raws(rids, keeps=keeps)
 
-    def plain_raws(self, rows: Ints) -> list[bytes] | None:
-        """Return the BSON of some rows without creating their records, if they are all plain."""
-        cold = self._pinned.cold_raws(self._rids[rows].tolist(), keeps=False)
-        return None if cold is None or cold[1] else cold[0]
-
 
 class Chunk:
     """Records in natural order.

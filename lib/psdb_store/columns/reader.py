@@ -173,11 +173,9 @@ class ColumnReader:
             return batch_of(self.documents(records, None))
         return BsonValues.of_documents(raws, is_plain=NOT_PLAIN not in map(_DOC, listed))
 
-    def _raws(self, chunk: Chunk, rows: Ints) -> list[bytes]:
-        """Return the BSON of some rows. Reencoding an unusual one renumbers its array keys."""
-        if cold := _cold_raws(chunk, rows):
-            return cold
-        raws = self._collection.peek_raws(records := chunk.records[rows].tolist())
+    def _raws(self, records: list[Record]) -> list[bytes]:
+        """Return the records' BSON. Reencoding an unusual one renumbers its array keys."""
+        raws = self._collection.peek_raws(records)
         if NOT_PLAIN in map(_DOC, records):
             for at in [at for at, record in enumerate(records) if not record.is_plain]:
                 require(not has_repeated_names(doc := records[at].peek()))
@@ -188,21 +186,10 @@ class ColumnReader:
         """Return the BSON of some records. It is kept, because a projection reads several paths."""
         known = self._last_opened
         if known is None or known[0] is not chunk or not np.array_equal(known[1], rows):
-            raws = self._raws(chunk, rows)
+            raws = self._raws(chunk.records[rows].tolist())
             require(sum(map(len, raws)) <= bytes_max)
             known = self._last_opened = chunk, rows, BsonValues.of_documents(raws)
         return known[2]
-
-    @property
-    def _is_small(self) -> bool:
-        return DOCUMENT_CACHE.has_room_for(self._collection.data_size_bytes)
-
-    def fields(self, chunk: Chunk, rows: Ints, names: Names) -> list[Document]:
-        """Like `documents`, for some rows of a chunk."""
-        if names is not None and not self._is_small and (cold := _cold_raws(chunk, rows)):
-            if (raws := with_fields(cold, names, is_plain=True)) is not None:
-                return decode_all_plain(raws)
-        return self.documents(chunk.records[rows], names)
 
     def documents(self, selected: Array, names: Names) -> list[Document]:
         """Decode records, or at least the fields `names`."""
@@ -210,23 +197,18 @@ class ColumnReader:
         if records and records[0] in self._last_decoded:  # a projection reads several paths
             with suppress(KeyError):
                 return list(map(self._last_decoded.__getitem__, records))
-        if names is not None and not self._is_small and len(records) >= _ENCODED_ROWS_MIN:
+        is_small = DOCUMENT_CACHE.has_room_for(self._collection.data_size_bytes)
+        if names is not None and not is_small and len(records) >= _ENCODED_ROWS_MIN:
             is_plain = NOT_PLAIN not in map(_DOC, records)
             raws = with_fields(self._collection.peek_raws(records), names, is_plain=is_plain)
             if raws is not None:
                 return decode_all_plain(raws) if is_plain else decode_all(raws)
         self._collection.warm(records)
-        if self._is_small:
+        if is_small:
             return documents_of(records)
         documents = peek_all(records)
         self._last_decoded = dict(zip(records, documents, strict=True))
         return documents
-
-
-def _cold_raws(chunk: Chunk, rows: Ints) -> list[bytes] | None:
-    """Read many rows of a paged collection, whose records would be created only to be evicted."""
-    is_paged = type(chunk.records) is PagedRows
-    return chunk.records.plain_raws(rows) if is_paged and len(rows) >= _ENCODED_ROWS_MIN else None
 
 
 @pausable
@@ -296,7 +278,7 @@ class RecordHeap(Heap):
         elif names is not None and not names:
             return [{}] * len(slots)
         rows, repeats, positions = self._owners(slots)
-        documents = self._reader.fields(self.chunk, rows, names)
+        documents = self._reader.documents(self.chunk.records[rows], names)
         found = list(map(documents.__getitem__, repeats.tolist()))
         for step in self._path:
             if step is Into.ELEMENTS:

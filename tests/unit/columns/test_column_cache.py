@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import random
-from unittest.mock import patch
 from weakref import WeakSet
 
 import numpy as np
 import pytest
 from bson import DatetimeMS, Decimal128, Int64, MinKey, ObjectId, Timestamp
 
-from psdb_base.documents.values import MISSING, UNDEFINED
+from psdb_base.documents.values import MISSING
 from psdb_base.encoding.bson_codec import decode, encode
-from psdb_query.columnar.bson_writer import encode_documents
 from psdb_query.columnar.column import IN_HEAP, batch_of
 from psdb_store.columns import cache, reader
 from psdb_store.columns.budget import COLUMN_BUDGET, ColumnMemory
-from psdb_store.columns.chunk import PagedRows
 from psdb_store.columns.gathering import GatheringReader
 from psdb_store.columns.reader import ColumnReader, records_of
 from psdb_store.records.collection import Collection
@@ -187,27 +184,22 @@ def test_a_second_scan_caches_wide_records(is_on):
     run(scenario, SimDisk(1))
 
 
-@pytest.mark.parametrize("unusual", [1, UNDEFINED])
-def test_nested_values_of_a_paged_collection_need_no_records(monkeypatch, unusual):
+def test_nested_values_of_a_paged_collection_are_read_once_if_the_cache_has_room(monkeypatch):
     async def scenario(world):
         engine = await open_engine(world, eager_documents=0, unpaged_ratio=0)
-        monkeypatch.setattr(ColumnReader, "_is_small", False)
+        monkeypatch.setattr(type(reader.DOCUMENT_CACHE), "has_room_for", lambda *_: False)
         c = await engine.create_collection("db", "c", {})
-        values = [{"b": [{"c": n or unusual}]} for n in range(150)]
+        values = [{"b": [{"c": n}]} for n in range(150)]
         await put(engine, c, *({"_id": n, "a": a} for n, a in enumerate(values)))
         await engine.checkpoint()
         engine.record_cache.make_room(10**10)
-        (batch,) = batches_of(c)
-        with engine.unit() as unit:  # the batch keeps its versions
-            unit.put(c, {"_id": 5, "a": 0})
-            unit.remove(c, 6)
-            unit.commit()
-        with patch.object(PagedRows, "__getitem__", autospec=True, side_effect=rows_of) as loads:
+        reads = []
+        for _ in range(2):
+            (batch,) = batches_of(c)
             assert batch.field("a").values() == values
-            assert encode_documents(batch.field("a")) == list(map(encode, values))
-        assert loads.called == (unusual is UNDEFINED)
+            reads.append(engine.record_cache.reads)
+        assert reads[1] == reads[0] > 0
 
-    rows_of = PagedRows.__getitem__
     run(scenario, SimDisk(1))
 
 
