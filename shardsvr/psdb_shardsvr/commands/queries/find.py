@@ -10,7 +10,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
+from psdb_base.limits import FIRST_BATCH_COUNT, YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.filters.restricted import reject_near
 from psdb_query.stages.fragments import EXAMINED, is_for_stages
@@ -73,11 +73,11 @@ class FindSource:
 
     @pausable
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
-        """Return up to `count` documents, or fewer if they reach the size limit of a batch."""
+        """Return up to `count` documents, or fewer once they exceed `YIELD_BYTES`."""
         wanted = count or YIELD_DOCUMENTS
         result: list[bytes] = []
         size = 0
-        while len(result) < wanted and size <= REPLY_BATCH_BYTES_MAX:
+        while len(result) < wanted and size <= YIELD_BYTES:
             room = min(wanted - len(result), self._step)
             records = self._held[:room] or await self._next(op, room)
             if self._project is None or not records:
