@@ -11,6 +11,7 @@ import asyncio
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
@@ -66,6 +67,8 @@ class Slot:
                 raise ScriptError("the script's result is too large")
             return self._read(process, size).decode("utf-8", "surrogatepass")
         except BrokenPipeError, ValueError:
+            with suppress(OSError):  # the finalizer would flush the request again, and log that
+                process.stdin.close()
             raise ScriptError("the script's process has ended") from None
 
     def kill(self) -> None:

@@ -16,7 +16,9 @@ from psdb_base.errors import MongoError
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.execution.scripting import Scripts
 from psdb_server.optimizations import DISABLED, Optimizations
-from psdb_world.javascript import RealScripts, Slot
+from psdb_world import javascript
+from psdb_world.installation import worker_program
+from psdb_world.javascript import RealScripts, ScriptError, Slot
 from psdb_world.real import RealClock
 
 
@@ -96,3 +98,17 @@ def test_work_is_still_killed_if_the_waiter_is_canceled(monkeypatch: pytest.Monk
 
     uvloop.run(leave())
     slot.stop(5)
+
+
+def test_a_request_to_a_killed_process_is_not_sent_again() -> None:
+    """The pipe's finalizer would flush it, and print a traceback into the server's log."""
+    slot, heap_bytes = Slot(0), 1 << 26
+    with worker_program(javascript._PROGRAM) as program:
+        process = slot._start(program, heap_bytes)
+    process.kill()
+    process.wait()
+    process.poll = lambda: None  # it is killed just after the call's check
+    with pytest.raises(ScriptError, match="has ended"):
+        slot.call(1, "{}", 10, heap_bytes)
+    assert process.stdin.closed
+    slot.stop(10)
