@@ -112,9 +112,9 @@ def _decoded(record: Record) -> Document | None:
 @pausable
 def _decoded_together(raws: list[bytes], fields: list[str] | None) -> list[Document] | None:
     """Decode plain records, or return None if there are none, or one is long or invalid."""
-    raws = excerpts_of(raws, fields, is_plain=True)
     if not raws or max(map(len, raws)) >= LONG_SCAN_BYTES:
         return None
+    raws = excerpts_of(raws, fields, is_plain=True)
     try:
         documents = bson_codec.decode_all_plain(raws)
     except MongoError:
