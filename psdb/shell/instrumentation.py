@@ -11,9 +11,8 @@ rejection. A test for a feature is announced to `api/refusals.js`, so that it se
     "b" in a                   "b" in __shell.searched(a, "b")
     a.constructor              __shell.constructorOf(a.constructor)
     eval(text)                 eval(__shell.instrumented(text))
-    sleep(5)                   (__shell.defers(sleep)(5) ? await __shell.slept() : __shell.slept())
 
-The last applies only within an async function. Lines keep their numbers. Each edit is marked by
+`sleeps.py` adds the edits of functions that sleep. Lines keep their numbers. Each edit is marked by
 comments, by which `api/async_functions.js` undoes it in the text of a function.
 """
 
@@ -24,26 +23,23 @@ from collections.abc import Iterator
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from psdb.shell import syntax
-from psdb.shell.tokens import STRING, Token, token_trees
+from psdb.shell import sleeps, syntax
+from psdb.shell.tokens import END, NAME, STRING, Token, arrow_end, chain_end, token_trees
 
 _KEYWORD: Final = re.compile(r"\b(?:async|constructor|eval|typeof)\b")
 _STRING_OR_TEST: Final = re.compile(rf"{STRING}|([!?]|&&|\|\||==|\b(?:Boolean|if|in|while)\b)")
 _KEY: Final = re.compile(rf"{STRING}|(?!\d)[\w$]+")
-_NAME: Final = re.compile(r"(?!\d)[\w$#]+")
 _TASK: Final = "{return __shell.task("
 _DOTS: Final = (".", "?.")
 _EQUALITIES: Final = ("==", "!=", "===", "!==")
 _BINARY: Final = ("+", "-", "*", "/", "%", "<", ">", "in", "instanceof")
 _NULLISH: Final = ("null", "undefined", "void")
-_SUSPENDING: Final = ("await", "sleep", "yield")
 _NO_OPERANDS: Final = ("async", "class", "extends", "for", "function", "if", "of", "super", "while")
-_END: Final = Token("", 0, 0, [], follows_newline=False, ends_operand=False)
 
 
 def _data_pattern(depth: int) -> str:
     """Return a pattern for brackets that hold only literals and calls, and so need no edit."""
-    word = r"(?!(?:async|await|Boolean|constructor|eval|if|in|sleep|typeof|while|yield)\b)[\w$]+"
+    word = r"(?!(?:async|await|Boolean|constructor|eval|if|in|typeof|while|yield)\b)[\w$]+"
     inner = f"|{_data_pattern(depth - 1)}" if depth else ""
     content = rf"(?:[\s,:.+-]+|{STRING}|{word}|//.*|/\*(?s:.*?)\*/{inner})*+"
     return rf"[(\[{{]{content}[)\]}}]"
@@ -57,25 +53,26 @@ class _Edit(NamedTuple):
     position: int
     inserted: str
     removed: str = ""
+    rank: int = 0
 
 
 def instrument(code: str) -> str:
     """Return a valid statement with the edits."""
-    if not _KEYWORD.search(code) and not any(one[1] for one in _STRING_OR_TEST.finditer(code)):
+    waits = [_Edit(at, text, rank=rank) for at, text, rank in sleeps.insertions(code)]
+    needs_edits = waits or _KEYWORD.search(code)
+    if not needs_edits and not any(one[1] for one in _STRING_OR_TEST.finditer(code)):
         return code
     trees = token_trees(code, opaque=_DATA)
-    sleeps = list(_awaitable_sleeps(code, trees)) if "async" in code and "sleep" in code else []
     # An edit is invalid if a method is named `if`, or if the tokenizer has misread a slash.
-    for has_tests in (True, False):
-        edits = _with_sleeps(_edits(trees, has_tests=has_tests), sleeps)
-        if syntax.is_valid(result := _edited(code, edits)):
+    for has_tests, added in ((True, waits), (True, []), (False, waits), (False, [])):
+        if syntax.is_valid(result := _edited(code, [*_edits(trees, has_tests=has_tests), *added])):
             return result
     return code
 
 
-def _edited(code: str, edits: Iterator[_Edit]) -> str:
+def _edited(code: str, edits: list[_Edit]) -> str:
     parts, end = [], 0
-    for position, inserted, removed in sorted(edits, key=lambda one: one.position):
+    for position, inserted, removed, _ in sorted(edits, key=lambda one: (one.position, one.rank)):
         mark = f"/*<psdb {removed}>*/" if removed else f" /*<psdb*/{inserted}/*psdb>*/"
         parts += [code[end:position], mark]
         end = position + len(removed)
@@ -87,7 +84,7 @@ def _edits(siblings: list[Token], *, has_tests: bool, head: str = "") -> Iterato
 
     If the tokens are in parentheses, `head` is the token before those.
     """
-    tokens = [*siblings, *[_END] * 4]  # for the look-ahead, and for negative indexes
+    tokens = [*siblings, *[END] * 4]
     for at in reversed(range(len(siblings))):
         token, previous = tokens[at], tokens[at - 1]
         if token.children:
@@ -116,18 +113,12 @@ def _begins_chain(previous: Token, token: Token) -> bool:
         return False
     if token.text in ("(", "["):
         return not previous.ends_operand
-    return token.text not in _NO_OPERANDS and bool(_NAME.match(token.text))
-
-
-def _chain_end(tokens: list[Token], last: int) -> int:
-    while tokens[last].text in _DOTS or tokens[last + 1].text in (*_DOTS, "(", "[", "`"):
-        last += 1
-    return last
+    return token.text not in _NO_OPERANDS and bool(NAME.match(token.text))
 
 
 def _chain_tests(tokens: list[Token], first: int, head: str) -> Iterator[_Edit]:
     """Enclose each part of a chain that is tested. All these calls begin at its first token."""
-    last = _chain_end(tokens, first)
+    last = chain_end(tokens, first)
     calls: list[tuple[str, int, str]] = []  # the function, the last token, and further arguments
     is_cut = False  # enclosing `a?.b` in `a?.b.c` would stop `?.` from skipping the rest
     for at in range(first, last + 1):
@@ -177,7 +168,7 @@ def _is_tested(tokens: list[Token], first: int, last: int, *, is_condition: bool
 
 def _type_test(tokens: list[Token], at: int) -> Iterator[_Edit]:
     first = at + 2 if tokens[at + 1].text == "new" else at + 1
-    operand, last = tokens[first], _chain_end(tokens, first)
+    operand, last = tokens[first], chain_end(tokens, first)
     if not operand.ends_operand or operand.text in ("async", "class", "function"):
         return
     # A brace follows if `typeof` is the name of a method.
@@ -191,11 +182,11 @@ def _variable(token: Token) -> str:
     """Return the name that a token has, perhaps in parentheses, or else an empty string."""
     if token.text == "(" and len(token.children) == 1:
         return _variable(token.children[0])
-    return token.text if _NAME.match(token.text) else ""
+    return token.text if NAME.match(token.text) else ""
 
 
 def _suspends(tokens: list[Token]) -> bool:
-    return any(one.text in _SUSPENDING or _suspends(one.children) for one in tokens)
+    return any(one.text in ("await", "yield") or _suspends(one.children) for one in tokens)
 
 
 # -- async functions -------------------------------------------------------------------------------
@@ -206,9 +197,9 @@ def _async_function(tokens: list[Token], at: int) -> Iterator[_Edit]:
     if second.text == "=>" and first.ends_operand:
         names = _forwarded(first.children if first.text == "(" else [first])
         yield _Edit(keyword.start, f"({names}) => {_TASK}")
-        yield _Edit(_arrow_end(tokens, at + 3), f", [{names}])}}")
+        yield _Edit(arrow_end(tokens, at + 3), f", [{names}])}}")
         return
-    at += 3 if first.text == "function" and _NAME.match(second.text) else 2
+    at += 3 if first.text == "function" and NAME.match(second.text) else 2
     parameters, body = tokens[at : at + 2]
     if parameters.text == "(" and body.text == "{":  # a generator has an asterisk
         names = _forwarded(parameters.children)
@@ -218,44 +209,8 @@ def _async_function(tokens: list[Token], at: int) -> Iterator[_Edit]:
         yield _Edit(body.end, f", [{names}])}}")
 
 
-def _awaitable_sleeps(code: str, siblings: list[Token]) -> Iterator[tuple[Token, Token]]:
-    """Yield the name and arguments of each call of `sleep` that the parser allows to be awaited."""
-    tokens = [*siblings, _END]
-    for at, name in enumerate(siblings):
-        yield from _awaitable_sleeps(code, name.children)
-        call, is_bare = tokens[at + 1], tokens[at - 1].text not in (*_DOTS, "await", "new")
-        if name.text == "sleep" and call.text == "(" and is_bare:
-            awaited = f" _(await {code[name.start : call.end]})"
-            if syntax.is_valid(code[: name.start] + awaited + code[call.end :]):
-                yield name, call
-
-
-def _with_sleeps(edits: Iterator[_Edit], sleeps: list[tuple[Token, Token]]) -> Iterator[_Edit]:
-    """Add the edits of `sleep`, within any other edits at the same positions."""
-    for name, call in sleeps:
-        yield _Edit(name.end, ")")
-        yield _Edit(call.end, " ? await __shell.slept() : __shell.slept())")
-    yield from edits
-    for name, _ in sleeps:  # a bare parenthesis would continue the previous line
-        yield _Edit(name.start, "__shell.identity(__shell.defers(")
-
-
 def _forwarded(parameters: list[Token]) -> str:
     """Return a parameter list that takes all arguments, and keeps the function's `length`."""
     declared = "".join(token.text for token in parameters).split(",")
     required = takewhile(lambda one: one and "=" not in one and "..." not in one, declared)
     return "".join(f"__{at}, " for at, _ in enumerate(required)) + "...__arguments"
-
-
-def _arrow_end(tokens: list[Token], at: int) -> int:
-    """Return the end of an arrow function whose body begins with this token."""
-    conditions = 0
-    while not (tokens[at].text == "{" and tokens[at - 1].text == "=>" and not conditions):
-        following = tokens[at + 1]
-        conditions += {"?": 1, ":": -1}.get(following.text, 0)
-        if following.text in ("", ",", ";") or conditions < 0:
-            break
-        if tokens[at].ends_operand and following.begins_statement:
-            break
-        at += 1
-    return tokens[at].end

@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 from psdb.shell import syntax
 from psdb.shell.commands import COMMANDS
 from psdb.shell.instrumentation import instrument
+from psdb.shell.sleeps import note_sleepers
 from psdb.shell.tokens import REGEX, SPACE, STRING, skip_space
 from psdb.tools.notation import NotationError, Parser
 from psdb_base.text_files import detect_encoding, encoding_label
@@ -117,6 +118,7 @@ def translate(
     outcome = "nothing was run" if first_line == 1 else f"nothing was run from line {first_line} on"
     text = re.sub(r"\A#!.*", "", re.sub(r"\r\n?", "\n", text))
     parts: list[str] = []
+    statements: dict[int, str] = {}  # the JavaScript among the parts, by its index
     line, end = first_line, 0
     while (start := skip_space(text, end)) < len(text):
         newlines = text.count("\n", end, start)
@@ -130,11 +132,18 @@ def translate(
             end = _statement_end(text, start)
             _check(name, line, text[start:end], outcome)
             is_last = not is_part and skip_space(text, end) == len(text)
-            code = instrument(_statement_code(text[start:end], is_last=is_last))
-        parts += ["\n" * newlines, f"__shell.at({line});{code};" if code != ";" else ""]
+            code = _statement_code(text[start:end], is_last=is_last)
+        parts.append("\n" * newlines)
+        if code != ";":
+            parts += [f"__shell.at({line});", code, ";"]
+            if not command:
+                statements[len(parts) - 2] = code
         line += text.count("\n", start, end)
         if command and command[1] in ("exit", "quit"):
             break
+    note_sleepers(list(statements.values()))
+    for at, statement in statements.items():
+        parts[at] = instrument(statement)
     _check(name, first_line, code := "".join(parts), outcome)
     return Program(name, code, first_line)
 

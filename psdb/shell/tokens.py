@@ -17,6 +17,7 @@ _IN_REGEX: Final = rf"(?:[^/\\[\n]|\\.|\[{_IN_CLASS}\])*+"
 STRING: Final = f"\"{_IN_DOUBLE_QUOTES}\"|'{_IN_SINGLE_QUOTES}'"
 REGEX: Final = f"/{_IN_REGEX}/"
 SPACE: Final = re.compile(r"(?:\s+|//.*|/\*(?s:.*?)\*/)*")
+NAME: Final = re.compile(r"(?!\d)[\w$#]+")
 
 _OPERAND: Final = rf"{STRING}|\.?\d[\w.]*|[\w$#]+|\+\+|--"
 _OPERATOR: Final = r"=>|[!=]==?|(?:&&|\|\||\?\?)=?|\?\.(?!\d)|\.\.\.|."
@@ -46,6 +47,10 @@ class Token:
         return self.follows_newline and bool(_NO_CONTINUATION.match(self.text))
 
 
+END: Final = Token("", 0, 0, [], follows_newline=False, ends_operand=False)
+"""The padding of a list of tokens, for the look-ahead and for negative indexes."""
+
+
 def token_trees(code: str, opaque: re.Pattern[str]) -> list[Token]:
     """Return the outermost tokens. A pair of brackets that `opaque` matches gets no children."""
     return _until_closed(code, 0, opaque)[0]
@@ -54,6 +59,27 @@ def token_trees(code: str, opaque: re.Pattern[str]) -> list[Token]:
 def skip_space(text: str, position: int) -> int:
     space = SPACE.match(text, position)
     return space.end() if space else position
+
+
+def chain_end(tokens: list[Token], last: int) -> int:
+    """Return the index of the last token of an operand such as `a.b(c)[d]`."""
+    while tokens[last].text in (".", "?.") or tokens[last + 1].text in (".", "?.", "(", "[", "`"):
+        last += 1
+    return last
+
+
+def arrow_end(tokens: list[Token], at: int) -> int:
+    """Return the end of an arrow function whose body begins with this token."""
+    conditions = 0
+    while not (tokens[at].text == "{" and tokens[at - 1].text == "=>" and not conditions):
+        following = tokens[at + 1]
+        conditions += {"?": 1, ":": -1}.get(following.text, 0)
+        if following.text in ("", ",", ";") or conditions < 0:
+            break
+        if tokens[at].ends_operand and following.begins_statement:
+            break
+        at += 1
+    return tokens[at].end
 
 
 def _until_closed(code: str, end: int, opaque: re.Pattern[str]) -> tuple[list[Token], int]:

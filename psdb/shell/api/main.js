@@ -91,10 +91,12 @@ exports.scriptDirectories = () => programs.flatMap(({ path }) => path?.[0] ?? []
 Object.defineProperty(globalThis, "__shell", {
   value: {
     has: (name) => Object.hasOwn(globalThis, name),
+    callOf: (callee, self) => (...parts) => [callee, self, parts],
     constructorOf: (value) => (value === Promise ? promises.Promise : value),
     defers: promises.defers,
     identity: (value) => value,
     instrumented: (code) => (typeof code === "string" ? host.call("instrument", { code }) : code),
+    resumable: promises.resumable,
     scope: bareNameScope(),
     searched,
     slept: promises.slept,

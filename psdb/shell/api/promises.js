@@ -4,9 +4,9 @@
 // Each therefore calls `catchUp` first. Otherwise `copy(); sleep(500); db.c.drop()` would drop the
 // collection before an asynchronous `copy` has continued, or after it has failed.
 //
-// A job, such as the rest of an async function after an `await`, cannot be set aside for another.
-// In an async function, `instrumentation.py` therefore lets a job await its `sleep`. Elsewhere, the
-// `sleep` of a job runs the other jobs on top of it.
+// A job, such as a callback or the rest of an async function, is suspended while it sleeps, if
+// `sleeps.py` has edited each function on its stack. Otherwise its `sleep` blocks, and runs the other
+// jobs on top of it. If it must wake while one of those blocks too, the script is refused.
 //
 // The binding of QuickJS does not report unhandled rejections. The shell therefore watches each
 // promise from its creation: by the constructor, by `then`, by an async generator, or by the call
@@ -15,16 +15,20 @@
 const host = require("host");
 const { unsupported } = require("refusals");
 
-const NESTED_SLEEPS_MAX = 100; // thousands of sleeping jobs would overflow the stack
+const BLOCKED_JOBS_MAX = 100; // thousands would overflow the stack
+const RESUMABLE_END = /\/\*resumable\*\/(?:\}|\/\*psdb>\*\/\})$/;
 const TOP_LEVEL = { promise: 0, rejection: 0 };
-const { then } = Promise.prototype;
+const { then, finally: thenFinally } = Promise.prototype;
+const { toString } = Function.prototype; // `async_functions.js` replaces it, to hide the edits
 const timers = new Set();
 const rejections = [];
 const handled = new WeakSet();
+const suspensions = new WeakSet(); // the promises that stand for the results of suspended calls
 let promiseCount = 0;
 let taskStart = TOP_LEVEL;
-let job = null; // the running job: its `taskStart`, and how many milliseconds it has slept
-const nestedSleeps = []; // each `sleep` with jobs on top: its duration, and how long they slept
+let isInJob = false;
+let blockedJobs = 0;
+let callerCanWait = false;
 let sleepResult;
 
 // `await` and `then` both read this property, which is the only sign that a promise has a handler.
@@ -61,19 +65,25 @@ function runTask(task) {
   }
 }
 
-function runJob(run = native.runJob) {
-  const outer = job;
-  // A `sleep` runs the jobs that are ready, so a job that follows it begins at its end.
-  job = { taskStart, slept: nestedSleeps.at(-1)?.elapsed ?? 0 };
+function runJob(job = native.runJob) {
+  const wasInJob = isInJob;
+  isInJob = true;
   try {
-    return run();
+    return job();
   } finally {
-    job = outer;
+    isInJob = wasInJob;
   }
 }
 
+const asJob = (callback) =>
+  isResumable(callback) ? (...parts) => callOrSuspend(callback, undefined, parts) : callback;
+
 Promise.prototype.then = function (onResult, onError) {
-  return watch(then.call(this, onResult, onError));
+  return watch(then.call(this, asJob(onResult), asJob(onError)));
+};
+
+Promise.prototype.finally = function (onEnd) {
+  return thenFinally.call(this, asJob(onEnd));
 };
 
 const asyncGenerator = Object.getPrototypeOf(async function* () {}).prototype;
@@ -96,7 +106,7 @@ Promise.resolve = function (value) {
   return this === exports.Promise && isPlain(value) ? value : resolve.call(this, value);
 };
 
-exports.queueMicrotask = (callback) => void Promise.resolve().then(() => callback());
+exports.queueMicrotask = (callback) => void Promise.resolve().then(() => asJob(callback)());
 
 // Run one job, or one timer that is due by the deadline, and return whether there was any.
 function step(deadline = Infinity, checksRejections = true) {
@@ -109,7 +119,7 @@ function step(deadline = Infinity, checksRejections = true) {
     }
     const [timer] = [...timers].sort((a, b) => a.due - b.due);
     // Outside a job, a function that sleeps is waited for, so that no later step overtakes it.
-    const isSleeping = !job && [...timers].some((one) => one.isSleep);
+    const isSleeping = !isInJob && [...timers].some((one) => one.isSleep);
     if (!timer || (timer.due > deadline && !isSleeping)) return false;
     timers.delete(timer);
     sleepUntil(timer.due);
@@ -128,46 +138,82 @@ const sleepUntil = (time) => host.call("sleep", { milliseconds: time - Date.now(
 function catchUp(deadline) {
   const checksRejections = deadline !== undefined || taskStart === TOP_LEVEL;
   deadline ??= Date.now();
-  while (!job && step(deadline, checksRejections));
+  while (!isInJob && step(deadline, checksRejections));
 }
 
 exports.sleep = (milliseconds) => {
   const duration = Number(milliseconds) || 0;
+  if (isInJob) return blockJob(duration);
   const deadline = Date.now() + duration;
-  if (job) sleepInJob(duration, deadline);
-  else catchUp(deadline);
+  catchUp(deadline);
   sleepUntil(deadline);
 };
 
-function sleepInJob(duration, deadline) {
-  job.slept += duration;
-  // The job below this one should wake first, but cannot continue until this one has ended.
-  const below = nestedSleeps.at(-1);
-  if (job.slept > below?.duration) {
-    throw unsupported("overlapping calls of sleep outside the bodies of async functions");
-  }
-  if (nestedSleeps.length === NESTED_SLEEPS_MAX) return;
-  if (below) below.elapsed = job.slept;
-  const own = { duration, elapsed: 0 };
-  nestedSleeps.push(own);
+function blockJob(duration) {
+  const overlap = () => unsupported("overlapping calls of sleep in functions that it cannot suspend");
+  if (blockedJobs === BLOCKED_JOBS_MAX) throw overlap();
+  const depth = ++blockedJobs;
+  let isAwake = false;
+  exports.setTimeout(() => {
+    if (blockedJobs > depth) throw overlap();
+    isAwake = true;
+  }, duration);
   try {
-    // Once a job has slept as long as this one, whatever follows it would overtake this one.
-    while (step(deadline) && !(own.elapsed && own.elapsed >= duration));
+    while (!isAwake && step());
   } finally {
-    nestedSleeps.pop();
+    blockedJobs--;
   }
 }
 
-// Return a function that calls `callee`, and says whether the caller must await `slept()`. A
-// script can have a `sleep` of its own. A function that has not yet awaited can simply block,
-// unless it runs on top of a sleeping job, which could then not wake in time.
-exports.defers = (callee) => (...parts) => {
-  const mustAwait = job?.taskStart === taskStart || nestedSleeps.length > 0;
-  const isDeferred = callee === exports.sleep && mustAwait;
-  sleepResult = isDeferred
-    ? new Promise((wake) => (exports.setTimeout(wake, Number(parts[0]) || 0).isSleep = true))
-    : callee(...parts);
-  return isDeferred;
+const isResumable = (callee) =>
+  typeof callee === "function" && RESUMABLE_END.test(toString.call(callee).slice(-30));
+
+function suspension(promise) {
+  suspensions.add(promise);
+  return promise;
+}
+
+// Call a function for a caller that can wait, and return its result or a suspension.
+function callOrSuspend(callee, self, parts) {
+  if (callee === exports.sleep) {
+    const duration = Number(parts[0]) || 0;
+    return suspension(new Promise((wake) => (exports.setTimeout(wake, duration).isSleep = true)));
+  }
+  callerCanWait = isResumable(callee);
+  try {
+    return Reflect.apply(callee, self, parts);
+  } finally {
+    callerCanWait = false;
+  }
+}
+
+// Run the body of a plain function, which is a generator of the calls that may sleep.
+exports.resumable = (body) => {
+  const call = callerCanWait ? callOrSuspend : Reflect.apply;
+  callerCanWait = false;
+  const resume = (method, value) => {
+    let next;
+    while (!(next = body[method](value)).done) {
+      try {
+        [method, value] = ["next", call(...next.value)];
+      } catch (error) {
+        [method, value] = ["throw", error];
+      }
+      if (suspensions.has(value)) {
+        const onResult = (result) => resume("next", result);
+        return suspension(value.then(onResult, (error) => resume("throw", error)));
+      }
+    }
+    return next.value;
+  };
+  return resume("next");
+};
+
+// Return a function that calls `callee` for an async function, and says whether that must await
+// `slept()`. Outside a job it blocks, so that no later step of the script overtakes it.
+exports.defers = (callee, self) => (...parts) => {
+  sleepResult = (isInJob ? callOrSuspend : Reflect.apply)(callee, self, parts);
+  return suspensions.has(sleepResult);
 };
 exports.slept = () => sleepResult;
 
@@ -186,7 +232,7 @@ exports.settle = (value) => {
 };
 
 exports.setTimeout = (callback, delay = 0, ...parts) => {
-  const timer = { due: Date.now() + Number(delay), run: () => callback(...parts) };
+  const timer = { due: Date.now() + Number(delay), run: () => asJob(callback)(...parts) };
   timers.add(timer);
   return timer;
 };

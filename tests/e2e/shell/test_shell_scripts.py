@@ -173,9 +173,10 @@ ERRORS = {
     "clear other": "expected no argument",
     "exit 1": "expected no argument",
     "(async () => { await 0; main(); sleep(20); db.c.drop() })()": "TypeError",
-    "{ setTimeout(() => sleep(50)); setTimeout(() => { sleep(99); db.c.drop() }) }": "overlapping",
-    "{ const wait = n => sleep(n); setTimeout(() => wait(50)); setTimeout(async () => "
-    "{ wait(30); await 0; wait(30); db.c.drop() }) }": "overlapping",
+    "{ setTimeout(() => [50].forEach(sleep)); setTimeout(() => { [99].forEach(sleep); db.c.drop() "
+    "}) }": "overlapping",
+    "{ setTimeout(() => { sleep(1); null.x }) }": "TypeError",
+    "{ const f = () => { sleep(1); null.x }; Promise.resolve().then(() => f()) }": "TypeError",
     "db = 5": "only be set to a database",
 }
 
