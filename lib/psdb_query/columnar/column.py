@@ -19,7 +19,7 @@ a column of objects. Columns and heaps are immutable.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain, repeat
 from sys import getsizeof
@@ -96,6 +96,12 @@ class Heap:
     def retained(self) -> Iterable[Column | Heap] | None:
         """Return what the heap keeps in memory, or None if that includes Python values."""
         return None
+
+    def release(self, kept: Container[object]) -> None:
+        """Free the stored fields that are loaded, except for some. They can be loaded again.
+
+        A field is loaded for all slots, however few rows a filter or a limit has left.
+        """
 
     def field(self, name: str) -> Column:  # noqa: ARG002 -- this heap has no objects
         """Return a field of each slot. It is missing if the slot is not an object."""
@@ -498,6 +504,11 @@ class ConcatHeap(Heap):
 
     def retained(self) -> Iterable[Column | Heap]:
         return *self._parts, *self._fields.values()
+
+    def release(self, kept: Container[object]) -> None:
+        self._fields = {name: column for name, column in self._fields.items() if name in kept}
+        for part in self._parts:
+            part.release(kept)
 
     def field(self, name: str) -> Column:
         if name not in self._fields:

@@ -175,6 +175,16 @@ def needed_paths(stages: Iterable[Stage]) -> frozenset[str] | None:
     return None
 
 
+def named_fields(stages: Iterable[Stage]) -> frozenset[str]:
+    """Return the top-level fields of their input that the stages may read by name."""
+    names: set[str] = set()
+    for stage in stages:
+        names.update(path.partition(".")[0] for path in paced(stage.reads))
+        if stage.reads_exhaustive:
+            break
+    return frozenset(names)
+
+
 @pausable
 async def _checked(batches: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
     async for batch in batches:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from operator import attrgetter
 from typing import Any, Final
@@ -252,6 +252,9 @@ class RecordHeap(Heap):
 
     def retained(self) -> list[Column]:
         return list(self._children.values())
+
+    def release(self, kept: Container[object]) -> None:
+        self._children = {step: child for step, child in self._children.items() if step in kept}
 
     @pausable
     def elements(self) -> tuple[Ints, Column]:

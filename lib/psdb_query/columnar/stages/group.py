@@ -39,6 +39,7 @@ from psdb_query.stages.ports import Batch
 
 _FIXED_SIZE: Final = frozenset(("$avg", "$count", "$first", "$last", "$max", "$min", "$sum"))
 _FEW_GROUPS: Final = 500
+_LONG_STEP_BYTES: Final = 8 * 1024 * 1024
 _LONG_STEP_ROWS: Final = 30_000
 """Each step makes Python calls for each of its groups. If many recur, batches are combined."""
 
@@ -56,6 +57,11 @@ class _Inputs(Struct, frozen=True):
 
     def __len__(self) -> int:
         return len(self.keys[0])
+
+    @property
+    def text_bytes(self) -> int:
+        """The size of the dictionaries, which include the strings of rows that a filter dropped."""
+        return sum([sum(map(len, column.strings)) for column in (*self.keys, *self.arguments)])
 
     @staticmethod
     def concat(parts: list[_Inputs]) -> _Inputs:
@@ -143,15 +149,18 @@ class Group(ColumnStage[GroupStage]):
     async def _inputs(self, source: Batches, run: Run) -> AsyncIterator[_Inputs | Batch]:
         """Yield the inputs of one step at a time, or else documents for row code."""
         pending: list[_Inputs] = []
+        size = 0
         async for batch in source:
             await run.ports.yield_point(len(batch))
             inputs = attempt(self._evaluate, ColumnScope(batch, run.env))
             if inputs is not None:
                 self.vectorized_rows += len(batch)
                 pending.append(inputs)
-            if pending and (inputs is None or sum(map(len, pending)) >= self._step_rows):
+                size += inputs.text_bytes if self._step_rows else 0
+            is_full = size >= _LONG_STEP_BYTES or sum(map(len, pending)) >= self._step_rows
+            if pending and (inputs is None or is_full):
                 yield _Inputs.concat(pending)
-                pending = []
+                pending, size = [], 0
             if inputs is None:
                 self.fallback_rows += len(batch)
                 async for documents in materialized(stream_of([batch]), self.needs, run):

@@ -11,9 +11,10 @@ from psdb_query.columnar.column import ARRAY, OBJECT, Column, batch_of
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.segments import Ints
 from psdb_query.columnar.sorting import SortKeys, can_sort, row_bytes
-from psdb_query.columnar.stages.model import Batches, ColumnStage, stream_of
+from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, stream_of
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.model import Run
+from psdb_query.stages.pipeline import named_fields
 from psdb_query.stages.sort import SortStage
 
 _FEW_ROWS: Final = 256
@@ -39,12 +40,12 @@ class Sort(ColumnStage[SortStage]):
                 yield batch
             return
         documents = Column.concat(batches) if batches else batch_of([])
-        step = 1 + _BATCH_BYTES // self._document_bytes
+        step, needs = 1 + _BATCH_BYTES // self._document_bytes, Needs.of(self.later)
         for rows in order:
             await run.ports.yield_point()
             for start in range(0, len(rows), step):
                 result = documents.take(rows[start : start + step])
-                yield batch_of(self.needs.documents(result)) if self._keeps_few else result
+                yield batch_of(needs.documents(result)) if self._keeps_few else result
 
     @property
     def _keeps_few(self) -> bool:
@@ -53,7 +54,10 @@ class Sort(ColumnStage[SortStage]):
     async def _sort(self, source: Batches, kept: list[Column], run: Run) -> Iterator[Ints] | None:
         """Read the input into `kept` and return its order. None means that row code must go on."""
         keys, size_bytes, read = SortKeys(self.stage.sorter, self.stage.limit), 0.0, 0
+        names = named_fields(self.later)
         async for batch in source:
+            if kept:  # not earlier, because `combined` looks at what its first batch has loaded
+                kept[-1].heap.release(names)
             await run.ports.yield_point(len(batch))
             read += len(batch)
             rows = attempt(keys.add, batch, run.env)
