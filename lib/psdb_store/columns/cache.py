@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
-from operator import attrgetter, itemgetter
+from collections.abc import Iterable, Sequence
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb_store.columns.budget import COLUMN_BUDGET, RECENT_SCANS
+from psdb_store.columns.budget import COLUMN_BUDGET, Use
 from psdb_store.columns.chunk import Chunk
 from psdb_store.columns.packing import Path
 from psdb_store.pages.tables import PagedRecords
@@ -86,7 +86,7 @@ class ColumnCache:
         self._mask = mask
         self._narrowed: tuple[int, ColumnCache] | None = None
         self._segments: list[Segment] = []
-        self._last_used: dict[Path, int] = {}
+        self._uses: dict[Path, Use] = {}
         self._idle_passes = 0
         COLUMN_BUDGET.tenants.add(self)
 
@@ -182,23 +182,22 @@ class ColumnCache:
         chunks = [segment.chunk for segment in self._segments[start : end + 1]]
         return sum([len(chunk) for chunk in chunks if all(map(chunk.columns.get, paths))])
 
-    def used(self, path: Path) -> int:
-        """Note a use of a column. Return the scan of its previous one, or the latest scan."""
-        previous = self._last_used.get(path, scans := COLUMN_BUDGET.scans)
-        self._last_used[path] = scans
-        return previous if previous >= scans - RECENT_SCANS else scans
+    def note_use(self, path: Path) -> None:
+        if path not in self._uses:
+            self._uses[path] = Use()
+        self._uses[path].note()
 
-    def evict(self, used_before: int, goal_bytes: int = 0) -> None:
-        """Drop columns last used before a scan, until those of all caches take `goal_bytes`."""
-        for path, scan in sorted(self._last_used.items(), key=itemgetter(1)):
-            if scan >= used_before:
+    def uses(self) -> Iterable[Use]:
+        return self._uses.values()
+
+    def evict(self, use: Use, goal_bytes: int) -> None:
+        path = next(path for path, other in self._uses.items() if other is use)
+        for segment in reversed(self._segments):
+            if COLUMN_BUDGET.used_bytes <= goal_bytes:
                 return
-            for segment in reversed(self._segments):
-                if COLUMN_BUDGET.used_bytes <= goal_bytes:
-                    return
-                segment.chunk.columns.discard(path)
-            if scan < COLUMN_BUDGET.scans - RECENT_SCANS:
-                del self._last_used[path]
+            segment.chunk.columns.discard(path)
+        use.is_cached = False
+        self._uses = {key: one for key, one in self._uses.items() if one.is_cached or one.is_recent}
 
     def has_expired(self) -> bool:
         """Count a pass of the periodic cleanup; return whether no scan has come for a while."""

@@ -62,8 +62,8 @@ class ColumnReader:
         self._last_opened: tuple[Chunk, Ints, BsonValues] | None = None
         self._pinned: Chunk | None = None
         self._last_decoded: dict[Record, Document] = {}
-        self._previous_uses: dict[Path, int] = {}
         COLUMN_BUDGET.scans += 1
+        self._scan = COLUMN_BUDGET.scans
 
     def slice_after(
         self, after: int, limit: int | None = None, *, is_masked: bool = False
@@ -118,8 +118,7 @@ class ColumnReader:
     @pausable
     def column(self, chunk: Chunk, path: Path) -> Packed:
         """Return a column of a chunk, using and updating the cache."""
-        if self._cache is not None:
-            self._previous_uses.setdefault(path, self._cache.used(path))
+        self._note_use(path)
         cached = chunk.columns.get(path)
         if cached is None:
             packed = self._extract(chunk, path)
@@ -130,10 +129,15 @@ class ColumnReader:
             rows, stale = self._changes(chunk, stamps)
             packed = packed.spliced(self._extract(stale, path), rows)
         if chunk.is_latest:
-            chunk.columns.put(path, packed, chunk.stamps, self._previous_uses.get(path, 0))
+            self._note_use(path)  # it may have been evicted during a pause
+            chunk.columns.put(path, packed, chunk.stamps, self._scan)
             if self._collection.data is not None:
                 self._collection.data.cached_file.make_room()
         return packed
+
+    def _note_use(self, path: Path) -> None:
+        if self._cache is not None:
+            self._cache.note_use(path)
 
     def _changes(self, chunk: Chunk, stamps: Array) -> tuple[Ints, Chunk]:
         """Return the arguments of `Packed.spliced` that bring a column up to date."""

@@ -337,11 +337,14 @@ def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
                 assert cached_bytes() <= COLUMN_BUDGET.bytes_max
             return sum(extracted) // 384
 
-        assert cost("abc" * 3) == 3  # only one of them is read each time
+        cost("abc" * 2)
+        assert cost("abc" * 4) == 6  # LRU would read all twelve
         cost("bc" * 17)
         assert (cost("bc"), cost("a")) == (0, 1)
         assert cost("aaa") == 0  # it had no recent use, and has displaced `b`
-        assert (cost("b"), cost("b"), cost("b")) == (1, 1, 0)  # its second use displaces `c`
+        for name in "bcabca":  # whatever came before, a repeated query finds its column
+            assert cost(name) <= 1
+            assert cost(name) == 0
 
     run(scenario, SimDisk(1))
 
