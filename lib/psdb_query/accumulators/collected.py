@@ -60,7 +60,7 @@ class PushColumn(Column):
 
     def merge(self, slot: int, partial: Any) -> None:
         self._lists[slot] += partial
-        self._bytes += size_of(partial)
+        self._bytes += sizes_of(partial)
 
     def bytes_kept(self) -> int:
         return self._bytes

@@ -22,6 +22,7 @@ from psdb_shardsvr.planning.javascript import next_records
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.source import ReadSource
+from psdb_store.records.field_reader import FieldReader
 from psdb_store.records.record import NOT_PLAIN, Record
 
 _ROW_BYTES: Final = 384
@@ -83,14 +84,17 @@ class SpilledSort:
         execution = source.plan(read, min=query.min, max=query.max, meta=query.needs_meta).open()
         op.ran(execution)
         narrow = self._projector.narrowing() if self._projector else None
+        names = {path.partition(".")[0] for path in query.sort.reads}
+        reader = FieldReader(query.state, names, query.filter.context.uses)
         while not execution.done:
             rows: list[tuple[bytes, Any]] = []
             size = 0
-            for record in await next_records(execution, op, YIELD_DOCUMENTS):
+            records = await next_records(execution, op, YIELD_DOCUMENTS)
+            for record, fields in zip(records, reader.documents(records), strict=True):
                 env = query.env
                 if query.sort.needs_meta:
                     env = {**env, META: execution.meta(record)}
-                key = query.sort.key(record.peek(), env)
+                key = query.sort.key(fields, env)
                 raw = narrow(record) if narrow else record.raw
                 rows.append((key, {"r": Int64(record.rid), "b": raw, "p": record.is_plain}))
                 size += len(key) + len(raw) + _ROW_BYTES

@@ -82,12 +82,17 @@ def _may_scan(query: Query) -> bool:
 
 def scan_cost(query: Query) -> float:
     """Return the cost of the column scan, in fetches."""
-    return _cached_rows(query) / _CACHED_PER_ENTRY + extraction_cost(query)
+    cached = _cached_rows(query)
+    return cached / _CACHED_PER_ENTRY + _extraction_cost(query, cached)
 
 
 def extraction_cost(query: Query) -> float:
     """Return the part of `scan_cost` that is for the columns that are not cached."""
-    return max(0, query.collection.count - _cached_rows(query)) / _EXTRACTED_PER_ENTRY
+    return _extraction_cost(query, _cached_rows(query))
+
+
+def _extraction_cost(query: Query, cached_rows: int) -> float:
+    return max(0, query.collection.count - cached_rows) / _EXTRACTED_PER_ENTRY
 
 
 def _cached_rows(query: Query) -> int:

@@ -6,6 +6,7 @@ import tracemalloc
 
 import pytest
 
+from psdb_store.columns.budget import ColumnMemory
 from support.stall_kit import on_deployment
 
 LONG = {"$concat": [{"$toString": "$$i"}, "x" * 500_000]}
@@ -61,6 +62,41 @@ def test_a_join_by_index_holds_few_large_documents():
         finally:
             tracemalloc.stop()
         assert reply["cursor"]["firstBatch"] == [{"_id": None, "n": 70 * 10**6}]
+
+    on_deployment(scenario)
+
+
+FEW = {"$match": {"note": {"$regex": "00-"}}}
+
+
+@pytest.mark.parametrize(
+    ("pipeline", "expected"),
+    [
+        ([FEW, {"$count": "n"}], {"n": 159}),
+        ([FEW, {"$sort": {"a": 1, "_id": -1}}, {"$project": {"_id": 1}}], {"_id": 15_900}),
+        ([{"$sort": {"note": -1}}, {"$limit": 1}, {"$group": {"_id": "$_id"}}], {"_id": 15_999}),
+    ],
+    ids=["count", "sort", "top"],
+)
+def test_a_blocking_stage_does_not_hold_the_columns_that_selected_its_rows(
+    pipeline, expected, monkeypatch
+):
+    monkeypatch.setattr("psdb_store.columns.cache.SEGMENT_BYTES", 200_000)
+    monkeypatch.setattr("psdb_query.columnar.stages.model._GATHERED_BYTES", 400_000)
+    monkeypatch.setattr(ColumnMemory, "admit", lambda *_: False)
+    documents = [{"_id": n, "note": f"{n or 1:05}-".ljust(1000)} for n in range(16_000)]
+    command = {"aggregate": "c", "pipeline": pipeline, "cursor": {}}
+
+    async def scenario(deployment):
+        await deployment.run({"insert": "c", "documents": documents})
+        await deployment.run(command)  # for its imports
+        tracemalloc.start()
+        try:
+            reply = await deployment.run(command)
+            assert tracemalloc.get_traced_memory()[1] < 6e6  # the column has 16 MB
+        finally:
+            tracemalloc.stop()
+        assert reply["cursor"]["firstBatch"][0] == expected
 
     on_deployment(scenario)
 

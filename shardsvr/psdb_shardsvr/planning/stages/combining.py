@@ -241,6 +241,7 @@ class Sort(Stage):
         "_bounded",
         "_child",
         "_collection",
+        "_cutoff",
         "_env",
         "_held_bytes",
         "_keyed",
@@ -278,6 +279,7 @@ class Sort(Stage):
         self._sorter = sorter
         self._env = env
         self._limit = limit
+        self._cutoff: bytes | None = None  # the last key within the limit, if keys read no field
         self._rows: list[Record] = []
         self._keyed: list[tuple[bytes, int, Record]] | None = None
         self._sorted: list[Record] | None = None
@@ -304,6 +306,10 @@ class Sort(Stage):
     @pausable
     def _add_rows(self, rows: list[Record]) -> None:
         self.works += len(rows)
+        if (cutoff := self._cutoff) is not None:  # the other rows need not be read from disk
+            count, rows = len(rows), [row for row in paced(rows, 5) if self._key(row) < cutoff]
+            self.total_bytes += (count - len(rows)) * self._held_bytes // self._held_count
+        self._collection.warm(rows)
         size = sum([len(row.raw) for row in rows])
         self.total_bytes += size
         self._held_bytes += size
@@ -318,8 +324,12 @@ class Sort(Stage):
                 self._rows, self._keyed = [], None  # the external sort needs their memory
                 raise SortOverflowError(self._memory_bytes)
 
+    @property
+    def _held_count(self) -> int:
+        return len(self._keyed or self._rows)
+
     def _is_full(self) -> bool:
-        used = self._held_bytes + len(self._keyed or self._rows) * self._row_bytes
+        used = self._held_bytes + self._held_count * self._row_bytes
         return self._held_bytes > self._memory_bytes or used > self._spill_bytes
 
     @pausable
@@ -327,6 +337,8 @@ class Sort(Stage):
         """Discard all but the first `limit` rows in sort order."""
         self._rows, self._keyed = self._order()[:limit], None
         self._held_bytes = sum([len(row.raw) for row in self._rows])
+        if len(self._rows) == limit > 0 and not self._sorter.reads:
+            self._cutoff = self._key(self._rows[-1])
 
     @pausable
     def _buffer(self, rows: list[Record]) -> None:

@@ -69,8 +69,7 @@ class TextOr(Stage):
         rids = self._rids[self._position : self._position + want]
         self._position += len(rids)
         self.done = self._position >= len(self._rids)
-        found = [self._collection.get(rid) for rid in rids]
-        records = [record for record in found if record is not None]
+        records = self._collection.get_all(rids)
         self.works += len(rids)
         self.docs_examined += len(records)
         if self._filter is not None and records:
