@@ -24,7 +24,7 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from psdb.shell import sleeps, syntax
-from psdb.shell.tokens import END, NAME, STRING, Token, arrow_end, chain_end, token_trees
+from psdb.shell.tokens import DATA, END, NAME, STRING, Token, arrow_end, chain_end, token_trees
 
 _KEYWORD: Final = re.compile(r"\b(?:async|constructor|eval|typeof)\b")
 _STRING_OR_TEST: Final = re.compile(rf"{STRING}|([!?]|&&|\|\||==|\b(?:Boolean|if|in|while)\b)")
@@ -35,18 +35,6 @@ _EQUALITIES: Final = ("==", "!=", "===", "!==")
 _BINARY: Final = ("+", "-", "*", "/", "%", "<", ">", "in", "instanceof")
 _NULLISH: Final = ("null", "undefined", "void")
 _NO_OPERANDS: Final = ("async", "class", "extends", "for", "function", "if", "of", "super", "while")
-
-
-def _data_pattern(depth: int) -> str:
-    """Return a pattern for brackets that hold only literals and calls, and so need no edit."""
-    word = r"(?!(?:async|await|Boolean|constructor|eval|if|in|typeof|while|yield)\b)[\w$]+"
-    inner = f"|{_data_pattern(depth - 1)}" if depth else ""
-    content = rf"(?:[\s,:.+-]+|{STRING}|{word}|//.*|/\*(?s:.*?)\*/{inner})*+"
-    return rf"[(\[{{]{content}[)\]}}]"
-
-
-_DATA: Final = re.compile(rf"(?!\(){_data_pattern(4)}")
-"""Tokenizing the documents of a seed script would take longer than inserting them."""
 
 
 class _Edit(NamedTuple):
@@ -62,7 +50,7 @@ def instrument(code: str) -> str:
     needs_edits = waits or _KEYWORD.search(code)
     if not needs_edits and not any(one[1] for one in _STRING_OR_TEST.finditer(code)):
         return code
-    trees = token_trees(code, opaque=_DATA)
+    trees = token_trees(code, opaque=DATA.match)
     # An edit is invalid if a method is named `if`, or if the tokenizer has misread a slash.
     for has_tests, added in ((True, waits), (True, []), (False, waits), (False, [])):
         if syntax.is_valid(result := _edited(code, [*_edits(trees, has_tests=has_tests), *added])):

@@ -19,7 +19,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from psdb.shell.tokens import END, NAME, Token, arrow_end, chain_end, token_trees
+from psdb.shell.tokens import DATA, END, NAME, Token, arrow_end, chain_end, token_trees
 
 _SLEEPERS: Final = {"sleep"}
 """The names of the functions that may sleep. Like the functions, they outlive their program."""
@@ -63,7 +63,12 @@ def insertions(code: str) -> list[Insertion]:
     """Return the edits of a valid statement, and note the names of its functions that may sleep."""
     if not any(name in code for name in _SLEEPERS) or not _may_sleep(code):
         return []
-    return list(_in_tokens(code, token_trees(code, opaque=re.compile("(?!)")), keyword=""))
+    return list(_in_tokens(code, token_trees(code, opaque=_data_at), keyword=""))
+
+
+def _data_at(code: str, start: int) -> re.Match[str] | None:
+    data = DATA.match(code, start)
+    return None if data and _may_sleep(data[0]) else data
 
 
 def _may_sleep(code: str) -> bool:

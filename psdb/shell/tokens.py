@@ -7,6 +7,7 @@ predate `?.` and class fields, or are compiled and could block an installation.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -30,6 +31,21 @@ _BEFORE_OPERAND: Final = re.compile(
 _NO_CONTINUATION: Final = re.compile(r"""(?!(?:in|instanceof)$)[\w$#"'{~]|!$|\+\+|--""")
 
 
+type _Matcher = Callable[[str, int], re.Match[str] | None]
+
+
+def _data_pattern(depth: int) -> str:
+    """Return a pattern for brackets that hold only literals and calls, and so need no edit."""
+    word = r"(?!(?:async|await|Boolean|constructor|eval|if|in|typeof|while|yield)\b)[\w$]+"
+    inner = f"|{_data_pattern(depth - 1)}" if depth else ""
+    content = rf"(?:[\s,:.+-]+|{STRING}|{word}|//.*|/\*(?s:.*?)\*/{inner})*+"
+    return rf"[(\[{{]{content}[)\]}}]"
+
+
+DATA: Final = re.compile(rf"(?!\(){_data_pattern(4)}")
+"""Tokenizing the documents of a seed script would take longer than inserting them."""
+
+
 @dataclass(slots=True)
 class Token:
     """The `text` of a pair of brackets or of a template is its first character."""
@@ -51,7 +67,7 @@ END: Final = Token("", 0, 0, [], follows_newline=False, ends_operand=False)
 """The padding of a list of tokens, for the look-ahead and for negative indexes."""
 
 
-def token_trees(code: str, opaque: re.Pattern[str]) -> list[Token]:
+def token_trees(code: str, opaque: _Matcher) -> list[Token]:
     """Return the outermost tokens. A pair of brackets that `opaque` matches gets no children."""
     return _until_closed(code, 0, opaque)[0]
 
@@ -82,7 +98,7 @@ def arrow_end(tokens: list[Token], at: int) -> int:
     return tokens[at].end
 
 
-def _until_closed(code: str, end: int, opaque: re.Pattern[str]) -> tuple[list[Token], int]:
+def _until_closed(code: str, end: int, opaque: _Matcher) -> tuple[list[Token], int]:
     """Return the tokens up to the next unmatched bracket, and the position after it."""
     tokens: list[Token] = []
     pattern, previous = _AFTER_OPERATOR, ""
@@ -91,7 +107,7 @@ def _until_closed(code: str, end: int, opaque: re.Pattern[str]) -> tuple[list[To
         if text in (")", "]", "}"):
             return tokens, found.end()
         if text in ("(", "[", "{", "`"):
-            read, whole = _template if text == "`" else _until_closed, opaque.match(code, start)
+            read, whole = _template if text == "`" else _until_closed, opaque(code, start)
             children, end = ([], whole.end()) if whole else read(code, found.end(), opaque)
             is_operand = previous not in ("for", "if", "while")
         else:
@@ -105,7 +121,7 @@ def _until_closed(code: str, end: int, opaque: re.Pattern[str]) -> tuple[list[To
     return tokens, len(code)
 
 
-def _template(code: str, end: int, opaque: re.Pattern[str]) -> tuple[list[Token], int]:
+def _template(code: str, end: int, opaque: _Matcher) -> tuple[list[Token], int]:
     """Return a token for each `${…}` of a template, and the position after the template."""
     tokens = []
     while (text := _TEMPLATE_TEXT.match(code, end)) and text[0].endswith("{"):
