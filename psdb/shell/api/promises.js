@@ -5,10 +5,8 @@
 // collection before an asynchronous `copy` has continued, or after it has failed.
 //
 // A job, such as a callback or the rest of an async function, is suspended while it sleeps, if
-// `sleeps.py` has edited each function on its stack. Otherwise its `sleep` blocks. If the script has
-// background work, for which that `sleep` may be waiting, the other jobs run on top of it, and the
-// script is refused if it must wake while one of those blocks too. Jobs that are all awaited
-// together, as by `Promise.all`, simply take turns.
+// `sleeps.py` has edited each function on its stack. Otherwise its `sleep` blocks, and runs the other
+// jobs on top of it. If it must wake while one of those blocks too, the script is refused.
 //
 // The binding of QuickJS does not report unhandled rejections. The shell therefore watches each
 // promise from its creation: by the constructor, by `then`, by an async generator, or by the call
@@ -25,7 +23,6 @@ const { toString } = Function.prototype; // `async_functions.js` replaces it, to
 const timers = new Set();
 const rejections = [];
 const handled = new WeakSet();
-const unawaited = new Set(); // the pending promises without a handler, and the running timers
 const suspensions = new WeakSet(); // the promises that stand for the results of suspended calls
 let promiseCount = 0;
 let taskStart = TOP_LEVEL;
@@ -39,7 +36,6 @@ let sleepResult;
 Object.defineProperty(Promise.prototype, "constructor", {
   get() {
     handled.add(this);
-    unawaited.delete(this);
     return Promise;
   },
 });
@@ -50,13 +46,8 @@ function watch(value) {
   // Watching an instance of a subclass would construct another one, without end.
   if (isPlain(value) && !handled.has(value)) {
     const number = promiseCount++;
-    const onResult = () => unawaited.delete(value);
-    then.call(value, onResult, (error) => {
-      unawaited.delete(value);
-      rejections.push({ promise: value, error, number });
-    });
+    then.call(value, undefined, (error) => rejections.push({ promise: value, error, number }));
     handled.delete(value);
-    unawaited.add(value);
   }
   return value;
 }
@@ -87,14 +78,8 @@ function runJob(job = native.runJob) {
 const asJob = (callback) =>
   isResumable(callback) ? (...parts) => callOrSuspend(callback, undefined, parts) : callback;
 
-// Whether a callback is the engine's own, by which `Promise.all` or `return` passes a result on.
-const forwards = (callback) =>
-  typeof callback === "function" && !callback.name && toString.call(callback).includes("[native code]");
-
 Promise.prototype.then = function (onResult, onError) {
-  const next = watch(then.call(this, asJob(onResult), asJob(onError)));
-  if (forwards(onResult)) unawaited.delete(next);
-  return next;
+  return watch(then.call(this, asJob(onResult), asJob(onError)));
 };
 
 Promise.prototype.finally = function (onEnd) {
@@ -138,9 +123,7 @@ function step(deadline = Infinity, checksRejections = true) {
     if (!timer || (timer.due > deadline && !isSleeping)) return false;
     timers.delete(timer);
     sleepUntil(timer.due);
-    unawaited.add(timer);
     runJob(timer.run);
-    unawaited.delete(timer);
     return true;
   } catch (error) {
     require("main").fail(error); // it does not belong to any `try` block that is now running
@@ -160,8 +143,7 @@ function catchUp(deadline) {
 
 exports.sleep = (milliseconds) => {
   const duration = Number(milliseconds) || 0;
-  // One member of `unawaited` stands for the running job itself.
-  if (isInJob && (timers.size > 0 || unawaited.size > 1)) return blockJob(duration);
+  if (isInJob) return blockJob(duration);
   const deadline = Date.now() + duration;
   catchUp(deadline);
   sleepUntil(deadline);
@@ -244,9 +226,7 @@ exports.settle = (value) => {
     (result) => (outcome = { result }),
     (error) => (outcome = { error }),
   );
-  unawaited.add(value); // the shell waits for it, but no function of the script does
   while (!outcome && step());
-  unawaited.delete(value);
   if (outcome && "error" in outcome) throw outcome.error;
   return outcome?.result;
 };
@@ -262,7 +242,6 @@ exports.clearTimeout = (timer) => void timers.delete(timer);
 exports.abandon = () => {
   while (runJob());
   timers.clear();
-  unawaited.clear();
   rejections.length = 0;
 };
 

@@ -47,9 +47,6 @@ COPIES = (
     """async function slowCopy() { await 0; sleep(5); sleep(5); copy() }
     { slowCopy(); (async () => { await 0; sleep(500); db.c.drop() })() }""",
     "{ slowCopy() }",
-    "(async () => { copy(); await 0; [20].forEach(sleep); db.c.drop() })()",
-    "{ copy(); (async () => { await 0; [20].forEach(sleep); db.c.drop() })() }",
-    "{ setTimeout(() => { copy(); [20].forEach(sleep); db.c.drop() }) }",
     """async function wait(milliseconds) { sleep(milliseconds) }
     { (async () => { await 0; await wait(50); copy() })();
       (async () => { await 0; await wait(500); db.c.drop() })() }""",

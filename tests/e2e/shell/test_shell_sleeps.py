@@ -82,39 +82,8 @@ def test_sleepers_continue_when_their_time_has_come(ours, capsys, every):
 def test_the_orders_are_those_of_mongosh(tmp_path):
     (tmp_path / "sleeps.js").write_text(_script(CASES))
     command = [MONGOSH, "--nodb", "--norc", "--quiet", "--file", tmp_path / "sleeps.js"]
-    (tmp_path / "workers.js").write_text(_workers(tmp_path))
-    command += ["--file", tmp_path / "workers.js"]
     result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=120)
-    assert _logs(result.stdout) == _expected(CASES) + [[0, 1, 2]] * len(INDIRECT_SLEEPS)
-
-
-INDIRECT_SLEEPS = (
-    "[20].forEach(ms => sleep(ms))",
-    "timed(() => sleep(20))",
-    "loaded(20)",
-    "await new Promise(wake => { sleep(20); wake() })",
-)
-
-
-def _workers(directory):
-    """Return a script that awaits three workers together, for each indirect way to sleep."""
-    library = directory / "library.js"
-    library.write_text("function loaded(ms) { sleep(ms) }")
-    steps = "\n".join(
-        f"""log = []
-        await Promise.all([0, 1, 2].map(async n => {{ await 0; {sleep}; log.push(n) }}))
-        print(JSON.stringify(log))"""
-        for sleep in INDIRECT_SLEEPS
-    )
-    return f"""load({json.dumps(str(library))})
-    function timed(action) {{ return action() }}
-    async function main() {{ let log; {steps} }}
-    let isDone; main().then(() => {{ isDone = true }}); while (!isDone) sleep(10)"""
-
-
-def test_awaited_workers_may_sleep_indirectly(ours, capsys, tmp_path):
-    ours.run(_workers(tmp_path), as_file=True)
-    assert _logs(capsys.readouterr().out) == [[0, 1, 2]] * len(INDIRECT_SLEEPS)
+    assert _logs(result.stdout) == _expected(CASES)
 
 
 def test_a_function_that_sleeps_is_otherwise_unchanged(ours, capsys):
