@@ -80,7 +80,8 @@ class Outage(NamedTuple):
         if self.part in needs.shards:
             return None
         is_expired = self.security == SECURED and self.cache == EXPIRED
-        is_uncached = self.cache == EMPTY or not needs.used <= CACHED
+        has_new_router = self.cache == EMPTY or any(step.elsewhere for step in self.steps)
+        is_uncached = has_new_router or not needs.used <= CACHED
         if self.part == CONFIG and self.outage == "stopped" and (is_uncached or is_expired):
             return None
         return SILENCE_SECONDS if self.part == CONFIG else SLACK_SECONDS
