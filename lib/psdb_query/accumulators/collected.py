@@ -8,6 +8,7 @@ from typing import Any, Final
 from psdb_base.documents.repeated_names import keep_first
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
+from psdb_base.limits import SORT_MEMORY_BYTES_MAX
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import (
     Accumulator,
@@ -29,13 +30,14 @@ from psdb_query.sizes import size_of, sizes_of
 class PushColumn(Column):
     """The states of `$push`. A single oversized group raises ExceededMemoryLimit (146)."""
 
-    __slots__ = ("_bytes", "_lists", "_values")
+    __slots__ = ("_bytes", "_lists", "_measured", "_values")
     bytes_per_slot = 120
 
     def __init__(self, values: Values) -> None:
         self._values = values
         self._lists: list[list[Any]] = []
         self._bytes = 0
+        self._measured = 0, 0  # the number and the size of the first values of the first group
 
     def open(self, ids: Sequence[Any]) -> None:
         self._lists += [[] for _ in ids]
@@ -49,7 +51,10 @@ class PushColumn(Column):
             if value is not MISSING:
                 lists[slot].append(value)
         self._bytes += sizes_of(values)
-        if len(lists) == 1:
+        if len(lists) == 1 and self._bytes > SORT_MEMORY_BYTES_MAX:  # a sample must not decide
+            count, size = self._measured
+            self._bytes = size + size_of(lists[0][count:])
+            self._measured = len(lists[0]), self._bytes
             check_memory("$push", self._bytes)
 
     def finish(self, slot: int) -> Any:
@@ -60,7 +65,7 @@ class PushColumn(Column):
 
     def merge(self, slot: int, partial: Any) -> None:
         self._lists[slot] += partial
-        self._bytes += sizes_of(partial)
+        self._bytes += size_of(partial)
 
     def bytes_kept(self) -> int:
         return self._bytes
