@@ -19,7 +19,7 @@ a column of objects. Columns and heaps are immutable.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain, repeat
 from sys import getsizeof
@@ -97,8 +97,8 @@ class Heap:
         """Return what the heap keeps in memory, or None if that includes Python values."""
         return None
 
-    def release(self, kept: Container[object]) -> None:
-        """Free the stored fields that are loaded, except for some. They can be loaded again.
+    def release(self, kept: frozenset[str]) -> None:
+        """Free the stored fields that are loaded, except for some paths. They can be loaded again.
 
         A field is loaded for all slots, however few rows a filter or a limit has left.
         """
@@ -505,7 +505,7 @@ class ConcatHeap(Heap):
     def retained(self) -> Iterable[Column | Heap]:
         return *self._parts, *self._fields.values()
 
-    def release(self, kept: Container[object]) -> None:
+    def release(self, kept: frozenset[str]) -> None:
         self._fields = {name: column for name, column in self._fields.items() if name in kept}
         for part in self._parts:
             part.release(kept)

@@ -175,14 +175,14 @@ def needed_paths(stages: Iterable[Stage]) -> frozenset[str] | None:
     return None
 
 
-def named_fields(stages: Iterable[Stage]) -> frozenset[str]:
-    """Return the top-level fields of their input that the stages may read by name."""
-    names: set[str] = set()
+def named_paths(stages: Iterable[Stage]) -> frozenset[str]:
+    """Like `needed_paths`, but only those that the stages name, even if they pass all fields on."""
+    named: set[str] = set()
     for stage in stages:
-        names.update(path.partition(".")[0] for path in paced(stage.reads))
+        named.update(paced(stage.reads))
         if stage.reads_exhaustive:
             break
-    return frozenset(names)
+    return frozenset(named)
 
 
 @pausable

@@ -3,13 +3,16 @@
 Plain LRU would fail on scans: once the working set exceeds the limit, each column would be evicted
 just before it is needed again. A column therefore displaces those whose next use is expected last.
 The cached part of a working set keeps its hits, and a query that is repeated finds its columns.
+
+A scan whose own columns exceed the limit would empty the cache each time. It displaces only the
+columns that no scan has used since its own previous use, as in LIRS.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from operator import itemgetter
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 from weakref import WeakSet
 
 _RECENT_SCANS: Final = 32
@@ -21,18 +24,22 @@ class Use:
 
     Attributes:
         last: The time of its last use.
-        is_cached: False if it has been evicted completely since then.
+        is_evicted: Whether it has been evicted completely since then.
     """
 
-    __slots__ = ("_interval", "is_cached", "last")
+    __slots__ = ("_interval", "is_evicted", "last")
 
     def __init__(self) -> None:
-        self.last, self._interval, self.is_cached = COLUMN_BUDGET.scans, 0, False
+        self.last, self.is_evicted = COLUMN_BUDGET.scans, True
+        self._interval = 0  # between its last two uses, or 0 if that is unknown
 
-    def note(self) -> None:
-        if age := COLUMN_BUDGET.scans - self.last:
-            self._interval = age if self.is_recent else 0
-        self.last, self.is_cached = COLUMN_BUDGET.scans, True
+    def note(self) -> int:
+        """Record a use. Return the time of the previous one if that was recent, or else now."""
+        now = COLUMN_BUDGET.scans
+        if now != self.last:
+            self._interval = now - self.last if self.is_recent else 0
+        self.last, self.is_evicted = now, False
+        return now - self._interval
 
     @property
     def is_recent(self) -> bool:
@@ -45,15 +52,15 @@ class Use:
         return self._interval - age if age <= self._interval else age
 
 
-class Tenant(Protocol):
-    """The cache of one collection."""
+class Tenant[K](Protocol):
+    """The cache of one collection, whose columns have keys of type `K`."""
 
     @property
     def size_bytes(self) -> int: ...
 
-    def uses(self) -> Iterable[Use]: ...
+    def uses(self) -> Iterable[tuple[K, Use]]: ...
 
-    def evict(self, use: Use, goal_bytes: int) -> None:
+    def evict(self, key: K, goal_bytes: int) -> None:
         """Drop parts of one column, until those of all tenants take `goal_bytes`."""
         ...
 
@@ -75,7 +82,7 @@ class ColumnMemory:
         self.on_growth: Callable[[], None] = lambda: None
         self._measured_in = -1
         self._refused: tuple[int, int] | None = None
-        self.tenants: WeakSet[Tenant] = WeakSet()
+        self.tenants: WeakSet[Tenant[Any]] = WeakSet()
 
     def add_gathered(self, size_bytes: int) -> None:
         self.gathered_bytes += size_bytes
@@ -93,19 +100,19 @@ class ColumnMemory:
         for used_before in (self.scans - 1, self.scans + 1):
             self._evict(used_before, bytes_max)
 
-    def admit(self, size_bytes: int, scan: int) -> bool:
+    def admit(self, size_bytes: int, used_before: int) -> bool:
         """Account for this much more if it fits, after evicting other columns if necessary.
 
-        Those that were used since `scan` began stay. Measuring and evicting visit every chunk, so
-        a scan does not repeat them in vain.
+        Only those last used before scan `used_before` may go. Measuring and evicting visit every
+        chunk, so a scan does not repeat them in vain.
         """
         self.on_growth()
         if self._measured_in != self.scans:
             self._measured_in = self.scans
             self.measure()
-        goal_bytes, attempt = self.bytes_max - size_bytes, (self.scans, scan)
+        goal_bytes, attempt = self.bytes_max - size_bytes, (self.scans, used_before)
         if goal_bytes >= 0 and attempt != self._refused:
-            self._evict(scan, goal_bytes)
+            self._evict(used_before, goal_bytes)
             self._refused = attempt if self.used_bytes > goal_bytes else self._refused
         fits = self.used_bytes <= goal_bytes
         self.used_bytes += size_bytes if fits else 0
@@ -115,13 +122,13 @@ class ColumnMemory:
         if self.used_bytes <= goal_bytes:
             return
         candidates = [
-            (use.distance, tenant, use)
+            (use.distance, tenant, key)
             for tenant in self.tenants
-            for use in tenant.uses()
-            if use.is_cached and use.last < used_before
+            for key, use in tenant.uses()
+            if not use.is_evicted and use.last < used_before
         ]
-        for _, tenant, use in sorted(candidates, key=itemgetter(0), reverse=True):
-            tenant.evict(use, goal_bytes)
+        for _, tenant, key in sorted(candidates, key=itemgetter(0), reverse=True):
+            tenant.evict(key, goal_bytes)
             if self.used_bytes <= goal_bytes:
                 return
 

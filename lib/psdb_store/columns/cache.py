@@ -182,22 +182,23 @@ class ColumnCache:
         chunks = [segment.chunk for segment in self._segments[start : end + 1]]
         return sum([len(chunk) for chunk in chunks if all(map(chunk.columns.get, paths))])
 
-    def note_use(self, path: Path) -> None:
+    def note_use(self, path: Path) -> int:
+        """See `Use.note`."""
         if path not in self._uses:
             self._uses[path] = Use()
-        self._uses[path].note()
+        return self._uses[path].note()
 
-    def uses(self) -> Iterable[Use]:
-        return self._uses.values()
+    def uses(self) -> Iterable[tuple[Path, Use]]:
+        return self._uses.items()
 
-    def evict(self, use: Use, goal_bytes: int) -> None:
-        path = next(path for path, other in self._uses.items() if other is use)
+    def evict(self, key: Path, goal_bytes: int) -> None:
         for segment in reversed(self._segments):
             if COLUMN_BUDGET.used_bytes <= goal_bytes:
                 return
-            segment.chunk.columns.discard(path)
-        use.is_cached = False
-        self._uses = {key: one for key, one in self._uses.items() if one.is_cached or one.is_recent}
+            segment.chunk.columns.discard(key)
+        self._uses[key].is_evicted = True
+        if not self._uses[key].is_recent:
+            del self._uses[key]
 
     def has_expired(self) -> bool:
         """Count a pass of the periodic cleanup; return whether no scan has come for a while."""

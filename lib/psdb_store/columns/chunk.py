@@ -31,11 +31,11 @@ class CachedColumns:
     def get(self, path: Path) -> tuple[Packed, Array] | None:
         return self._columns.get(path)
 
-    def put(self, path: Path, packed: Packed, stamps: Array, scan: int) -> None:
+    def put(self, path: Path, packed: Packed, stamps: Array, used_before: int) -> None:
         """Cache a column if the budget allows it; see `ColumnMemory.admit`."""
         self.discard(path)
         size = packed.size_bytes + stamps.nbytes
-        if COLUMN_BUDGET.admit(size, scan):
+        if COLUMN_BUDGET.admit(size, used_before):
             self._columns[path] = (packed, stamps)
             self.size_bytes += size
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from operator import attrgetter
 from typing import Any, Final
@@ -62,6 +62,8 @@ class ColumnReader:
         self._last_opened: tuple[Chunk, Ints, BsonValues] | None = None
         self._pinned: Chunk | None = None
         self._last_decoded: dict[Record, Document] = {}
+        self._previous_uses: dict[Path, int] = {}
+        self._bytes_per_record: dict[Path, float] = {}
         COLUMN_BUDGET.scans += 1
         self._scan = COLUMN_BUDGET.scans
 
@@ -125,19 +127,28 @@ class ColumnReader:
         else:
             packed, stamps = cached
             if stamps is chunk.stamps:
+                self._bytes_per_record.setdefault(path, packed.size_bytes / max(len(chunk), 1))
                 return packed
             rows, stale = self._changes(chunk, stamps)
             packed = packed.spliced(self._extract(stale, path), rows)
         if chunk.is_latest:
             self._note_use(path)  # it may have been evicted during a pause
-            chunk.columns.put(path, packed, chunk.stamps, self._scan)
+            self._bytes_per_record[path] = packed.size_bytes / max(len(chunk), 1)
+            used_before = self._scan if self._fits_cache else self._previous_uses.get(path, 0)
+            chunk.columns.put(path, packed, chunk.stamps, used_before)
             if self._collection.data is not None:
                 self._collection.data.cached_file.make_room()
         return packed
 
     def _note_use(self, path: Path) -> None:
         if self._cache is not None:
-            self._cache.note_use(path)
+            self._previous_uses.setdefault(path, self._cache.note_use(path))
+
+    @property
+    def _fits_cache(self) -> bool:
+        """Whether the columns that were read so far could be cached for the whole collection."""
+        size_bytes = sum(self._bytes_per_record.values()) * self._collection.count
+        return size_bytes <= COLUMN_BUDGET.bytes_max
 
     def _changes(self, chunk: Chunk, stamps: Array) -> tuple[Ints, Chunk]:
         """Return the arguments of `Packed.spliced` that bring a column up to date."""
@@ -257,8 +268,16 @@ class RecordHeap(Heap):
     def retained(self) -> list[Column]:
         return list(self._children.values())
 
-    def release(self, kept: Container[object]) -> None:
-        self._children = {step: child for step, child in self._children.items() if step in kept}
+    def release(self, kept: frozenset[str]) -> None:
+        for step, child in list(self._children.items()):
+            if isinstance(step, Into):
+                child.heap.release(kept)
+            elif step in kept:
+                continue
+            elif below := [path[len(step) + 1 :] for path in kept if path.startswith(f"{step}.")]:
+                child.heap.release(frozenset(below))
+            else:
+                del self._children[step]
 
     @pausable
     def elements(self) -> tuple[Ints, Column]:

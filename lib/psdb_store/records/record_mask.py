@@ -80,9 +80,9 @@ class RecordMask:
     def size_bytes(self) -> int:
         return len(self._flags)
 
-    def uses(self) -> list[Use]:
-        return [self._use]
+    def uses(self) -> list[tuple[None, Use]]:
+        return [(None, self._use)]
 
-    def evict(self, use: Use, goal_bytes: int) -> None:  # noqa: ARG002 -- flags go all at once
-        use.is_cached = False
+    def evict(self, key: None, goal_bytes: int) -> None:  # noqa: ARG002 -- flags go all at once
+        self._use.is_evicted = True
         self.reset(self.predicate, is_stricter=True)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.stages.pipeline import gains_from_columns, named_fields
+from psdb_query.stages.pipeline import gains_from_columns, named_paths
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.planning import next_records
 from psdb_shardsvr.planning.execution import Execution
@@ -85,10 +85,10 @@ class ColumnSource:
         execution = self._execution
         if self.is_cached:
             assert isinstance(execution, Execution)
-            names = named_fields(self._plan.stages)
+            paths = named_paths(self._plan.stages)
             while not execution.done:
                 if len(batch := execution.next_columns()):
-                    batch.heap.release(names)
+                    batch.heap.release(paths)
                     yield batch
                 await current_op().yield_point()
             return

@@ -22,8 +22,7 @@ from psdb_shardsvr.planning.javascript import next_records
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.source import ReadSource
-from psdb_store.records.field_reader import FieldReader
-from psdb_store.records.record import NOT_PLAIN, Record
+from psdb_store.records.record import NOT_PLAIN, Record, peek_all, pieces_of
 
 _ROW_BYTES: Final = 384
 """The estimated memory per row, excluding its key and its document."""
@@ -84,20 +83,20 @@ class SpilledSort:
         execution = source.plan(read, min=query.min, max=query.max, meta=query.needs_meta).open()
         op.ran(execution)
         narrow = self._projector.narrowing() if self._projector else None
-        names = {path.partition(".")[0] for path in query.sort.reads}
-        reader = FieldReader(query.state, names, query.filter.context.uses)
+        paths = query.sort.reads
+        names = None if "" in paths else {path.partition(".")[0] for path in paths}
         while not execution.done:
             rows: list[tuple[bytes, Any]] = []
             size = 0
-            records = await next_records(execution, op, YIELD_DOCUMENTS)
-            for record, fields in zip(records, reader.documents(records), strict=True):
-                env = query.env
-                if query.sort.needs_meta:
-                    env = {**env, META: execution.meta(record)}
-                key = query.sort.key(fields, env)
-                raw = narrow(record) if narrow else record.raw
-                rows.append((key, {"r": Int64(record.rid), "b": raw, "p": record.is_plain}))
-                size += len(key) + len(raw) + _ROW_BYTES
+            for piece in pieces_of(await next_records(execution, op, YIELD_DOCUMENTS)):
+                for record, fields in zip(piece, peek_all(piece, names), strict=True):
+                    env = query.env
+                    if query.sort.needs_meta:
+                        env = {**env, META: execution.meta(record)}
+                    key = query.sort.key(fields, env)
+                    raw = narrow(record) if narrow else record.raw
+                    rows.append((key, {"r": Int64(record.rid), "b": raw, "p": record.is_plain}))
+                    size += len(key) + len(raw) + _ROW_BYTES
             await self._sort.add(rows, size)
             await op.yield_point()
         async for batch in self._sort.sorted():

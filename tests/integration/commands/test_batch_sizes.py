@@ -66,17 +66,18 @@ def test_a_join_by_index_holds_few_large_documents():
     on_deployment(scenario)
 
 
-FEW = {"$match": {"note": {"$regex": "00-"}}}
+FEW = {"$match": {"o.note": {"$regex": "00-"}}}
 
 
 @pytest.mark.parametrize(
     ("pipeline", "expected"),
     [
         ([FEW, {"$count": "n"}], {"n": 159}),
+        ([FEW, {"$group": {"_id": "$o.n", "n": {"$sum": 1}}}], {"_id": 7, "n": 159}),
         ([FEW, {"$sort": {"a": 1, "_id": -1}}, {"$project": {"_id": 1}}], {"_id": 15_900}),
-        ([{"$sort": {"note": -1}}, {"$limit": 1}, {"$group": {"_id": "$_id"}}], {"_id": 15_999}),
+        ([{"$sort": {"o.note": -1}}, {"$limit": 1}, {"$group": {"_id": "$_id"}}], {"_id": 15_999}),
     ],
-    ids=["count", "sort", "top"],
+    ids=["count", "sibling", "sort", "top"],
 )
 def test_a_blocking_stage_does_not_hold_the_columns_that_selected_its_rows(
     pipeline, expected, monkeypatch
@@ -84,7 +85,8 @@ def test_a_blocking_stage_does_not_hold_the_columns_that_selected_its_rows(
     monkeypatch.setattr("psdb_store.columns.cache.SEGMENT_BYTES", 200_000)
     monkeypatch.setattr("psdb_query.columnar.stages.model._GATHERED_BYTES", 400_000)
     monkeypatch.setattr(ColumnMemory, "admit", lambda *_: False)
-    documents = [{"_id": n, "note": f"{n or 1:05}-".ljust(1000)} for n in range(16_000)]
+    notes = [f"{n or 1:05}-".ljust(1000) for n in range(16_000)]
+    documents = [{"_id": n, "o": {"note": note, "n": 7}} for n, note in enumerate(notes)]
     command = {"aggregate": "c", "pipeline": pipeline, "cursor": {}}
 
     async def scenario(deployment):
@@ -97,6 +99,42 @@ def test_a_blocking_stage_does_not_hold_the_columns_that_selected_its_rows(
         finally:
             tracemalloc.stop()
         assert reply["cursor"]["firstBatch"][0] == expected
+
+    on_deployment(scenario)
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+@pytest.mark.parametrize("allows_disk", [False, True])
+def test_one_long_value_does_not_stand_for_a_whole_push(shards, allows_disk):
+    values = ["x" * 200_000, *["x"] * 7999]
+    group = [{"$group": {"_id": "$g", "a": {"$push": "$v"}}}]
+
+    async def scenario(deployment):
+        if shards > 1:
+            await deployment.spread("_id")
+        documents = [{"_id": n, "g": 0, "v": value} for n, value in enumerate(values, -4000)]
+        await deployment.run({"insert": "c", "documents": documents})
+        command = {"aggregate": "c", "pipeline": group, "cursor": {}, "allowDiskUse": allows_disk}
+        (result,) = (await deployment.run(command))["cursor"]["firstBatch"]
+        assert sorted(result["a"]) == sorted(values)
+
+    on_deployment(scenario, shards)
+
+
+@pytest.mark.workload
+def test_a_spilled_find_decodes_few_large_documents_at_a_time():
+    points = [{"x": n, "y": n} for n in range(9000)]
+
+    async def scenario(deployment):
+        for n in range(460):
+            await deployment.run({"insert": "c", "documents": [{"k": -n, "a": points}]})
+        tracemalloc.start()
+        try:
+            reply = await deployment.run({"find": "c", "sort": {"k": 1}, "batchSize": 1})
+            assert tracemalloc.get_traced_memory()[1] < 200e6
+        finally:
+            tracemalloc.stop()
+        assert reply["cursor"]["firstBatch"][0]["k"] == -459
 
     on_deployment(scenario)
 

@@ -159,8 +159,8 @@ def test_orphans_stay_hidden_when_the_mask_does_not_fit(cluster, monkeypatch):
     check()
     assert mask.size_bytes
     with monkeypatch.context() as patch:
-        patch.setattr(COLUMN_BUDGET, "admit", lambda _size: False)
-        mask.evict(*mask.uses(), 0)
+        patch.setattr(COLUMN_BUDGET, "admit", lambda *_: False)
+        mask.evict(None, 0)
         check()
         assert not mask.size_bytes
     check()

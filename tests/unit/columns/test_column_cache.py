@@ -349,6 +349,29 @@ def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
     run(scenario, SimDisk(1))
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_a_column_that_cannot_fit_displaces_none_that_is_used_more_often(extracted, seed):
+    rng = random.Random(seed)
+
+    async def scenario(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        await put(
+            engine, c, *({"_id": n, "a": n / 3, "b": n, "long": f"{n:200}"} for n in range(960))
+        )
+        read(c, "a")
+        read(c, "b")
+        COLUMN_BUDGET.bytes_max = rng.randrange(2, 6) * cached_bytes()
+        for cycle in range(8):
+            assert read(c, "long") == [f"{n:200}" for n in range(960)]
+            extracted.clear()
+            for name in [*rng.choices("ab", k=rng.randrange(6)), "a", "b"]:
+                read(c, name)
+            assert cycle < 4 or not extracted  # its first use displaces any column
+
+    run(scenario, SimDisk(1))
+
+
 @pytest.mark.workload
 @pytest.mark.parametrize("bytes_max", [40_000, 10**9])
 def test_a_scan_accounts_for_its_columns_without_measuring_each_time(monkeypatch, bytes_max):

@@ -39,9 +39,10 @@ from psdb_query.stages.ports import Batch
 
 _FIXED_SIZE: Final = frozenset(("$avg", "$count", "$first", "$last", "$max", "$min", "$sum"))
 _FEW_GROUPS: Final = 500
-_LONG_STEP_BYTES: Final = 8 * 1024 * 1024
 _LONG_STEP_ROWS: Final = 30_000
 """Each step makes Python calls for each of its groups. If many recur, batches are combined."""
+_LONG_STEP_BYTES: Final = 8 * 1024 * 1024
+"""After a selective filter, that many rows could hold the strings of a whole collection."""
 
 
 class _Inputs(Struct, frozen=True):

@@ -14,7 +14,7 @@ from psdb_query.columnar.sorting import SortKeys, can_sort, row_bytes
 from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, stream_of
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.model import Run
-from psdb_query.stages.pipeline import named_fields
+from psdb_query.stages.pipeline import named_paths
 from psdb_query.stages.sort import SortStage
 
 _FEW_ROWS: Final = 256
@@ -54,10 +54,10 @@ class Sort(ColumnStage[SortStage]):
     async def _sort(self, source: Batches, kept: list[Column], run: Run) -> Iterator[Ints] | None:
         """Read the input into `kept` and return its order. None means that row code must go on."""
         keys, size_bytes, read = SortKeys(self.stage.sorter, self.stage.limit), 0.0, 0
-        names = named_fields(self.later)
+        paths = named_paths(self.later)
         async for batch in source:
             if kept:  # not earlier, because `combined` looks at what its first batch has loaded
-                kept[-1].heap.release(names)
+                kept[-1].heap.release(paths)
             await run.ports.yield_point(len(batch))
             read += len(batch)
             rows = attempt(keys.add, batch, run.env)

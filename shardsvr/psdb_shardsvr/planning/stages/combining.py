@@ -306,9 +306,8 @@ class Sort(Stage):
     @pausable
     def _add_rows(self, rows: list[Record]) -> None:
         self.works += len(rows)
-        if (cutoff := self._cutoff) is not None:  # the other rows need not be read from disk
-            count, rows = len(rows), [row for row in paced(rows, 5) if self._key(row) < cutoff]
-            self.total_bytes += (count - len(rows)) * self._held_bytes // self._held_count
+        if self._cutoff is not None:
+            rows = self._before(self._cutoff, rows)
         self._collection.warm(rows)
         size = sum([len(row.raw) for row in rows])
         self.total_bytes += size
@@ -323,6 +322,13 @@ class Sort(Stage):
             if self._is_full():
                 self._rows, self._keyed = [], None  # the external sort needs their memory
                 raise SortOverflowError(self._memory_bytes)
+
+    @pausable
+    def _before(self, cutoff: bytes, rows: list[Record]) -> list[Record]:
+        """Drop the other rows without reading them from disk. Their size is only estimated."""
+        kept = [row for row in paced(rows, 5) if self._key(row) < cutoff]
+        self.total_bytes += (len(rows) - len(kept)) * self._held_bytes // self._held_count
+        return kept
 
     @property
     def _held_count(self) -> int:
