@@ -1,11 +1,10 @@
 """The column caches of all collections in a process, as one cache of a `MemoryBudget`.
 
 Plain LRU would fail on scans: once the working set exceeds the limit, each column would be evicted
-just before it is needed again. A column therefore displaces those whose next use is expected last.
-The cached part of a working set keeps its hits, and a query that is repeated finds its columns.
-
-A scan whose own columns exceed the limit would empty the cache each time. It displaces only the
-columns that no scan has used since its own previous use, as in LIRS.
+just before it is needed again. A miss reads every record, however narrow the column is. Keeping a
+column therefore costs its width times the wait for its next use, and the costliest ones are evicted
+first. The cached part of a working set keeps its hits, a repeated query finds its columns, and long
+strings do not displace the numbers that are in use.
 """
 
 from __future__ import annotations
@@ -20,36 +19,43 @@ _RECENT_SCANS: Final = 32
 
 
 class Use:
-    """When a column was used. Time is measured in scans.
+    """When a column was used, and how wide it is. Time is measured in scans.
 
     Attributes:
         last: The time of its last use.
         is_evicted: Whether it has been evicted completely since then.
     """
 
-    __slots__ = ("_interval", "is_evicted", "last")
+    __slots__ = ("_bytes", "_interval", "_records", "is_evicted", "last")
 
     def __init__(self) -> None:
         self.last, self.is_evicted = COLUMN_BUDGET.scans, True
         self._interval = 0  # between its last two uses, or 0 if that is unknown
+        self._bytes = self._records = 1
 
-    def note(self) -> int:
-        """Record a use. Return the time of the previous one if that was recent, or else now."""
-        now = COLUMN_BUDGET.scans
-        if now != self.last:
-            self._interval = now - self.last if self.is_recent else 0
-        self.last, self.is_evicted = now, False
-        return now - self._interval
+    def note(self) -> None:
+        if age := COLUMN_BUDGET.scans - self.last:
+            self._interval = age if self.is_recent else 0
+        self.last, self.is_evicted = COLUMN_BUDGET.scans, False
+
+    def note_size(self, size_bytes: int, records: int) -> None:
+        self._bytes += size_bytes
+        self._records += records
 
     @property
     def is_recent(self) -> bool:
         return COLUMN_BUDGET.scans - self.last <= _RECENT_SCANS
 
     @property
-    def distance(self) -> int:
-        """The expected time until its next use. Once that is overdue, it is the idle time."""
+    def width(self) -> float:
+        """The mean bytes for each record."""
+        return self._bytes / self._records
+
+    @property
+    def cost(self) -> float:
+        """The cost of keeping it. An overdue use is expected to take as long again as it has."""
         age = COLUMN_BUDGET.scans - self.last
-        return self._interval - age if age <= self._interval else age
+        return self.width * (1 + (self._interval - age if age <= self._interval else age))
 
 
 class Tenant[K](Protocol):
@@ -81,7 +87,7 @@ class ColumnMemory:
         self.scans = 0
         self.on_growth: Callable[[], None] = lambda: None
         self._measured_in = -1
-        self._refused: tuple[int, int] | None = None
+        self._refused: tuple[int, int, int] | None = None
         self.tenants: WeakSet[Tenant[Any]] = WeakSet()
 
     def add_gathered(self, size_bytes: int) -> None:
@@ -98,34 +104,34 @@ class ColumnMemory:
         if self.used_bytes > bytes_max:
             self.measure()
         for used_before in (self.scans - 1, self.scans + 1):
-            self._evict(used_before, bytes_max)
+            self._evict(bytes_max, used_before, 0)
 
-    def admit(self, size_bytes: int, used_before: int) -> bool:
+    def admit(self, size_bytes: int, width: float, scan: int) -> bool:
         """Account for this much more if it fits, after evicting other columns if necessary.
 
-        Only those last used before scan `used_before` may go. Measuring and evicting visit every
-        chunk, so a scan does not repeat them in vain.
+        A column stays if it was used since `scan` began, or if it costs less than this `width`.
+        Measuring and evicting visit every chunk, so a scan does not repeat them in vain.
         """
         self.on_growth()
         if self._measured_in != self.scans:
             self._measured_in = self.scans
             self.measure()
-        goal_bytes, attempt = self.bytes_max - size_bytes, (self.scans, used_before)
+        goal_bytes, attempt = self.bytes_max - size_bytes, (self.scans, scan, round(width))
         if goal_bytes >= 0 and attempt != self._refused:
-            self._evict(used_before, goal_bytes)
+            self._evict(goal_bytes, scan, width)
             self._refused = attempt if self.used_bytes > goal_bytes else self._refused
         fits = self.used_bytes <= goal_bytes
         self.used_bytes += size_bytes if fits else 0
         return fits
 
-    def _evict(self, used_before: int, goal_bytes: int) -> None:
+    def _evict(self, goal_bytes: int, used_before: int, cost_min: float) -> None:
         if self.used_bytes <= goal_bytes:
             return
         candidates = [
-            (use.distance, tenant, key)
+            (use.cost, tenant, key)
             for tenant in self.tenants
             for key, use in tenant.uses()
-            if not use.is_evicted and use.last < used_before
+            if not use.is_evicted and use.last < used_before and use.cost >= cost_min
         ]
         for _, tenant, key in sorted(candidates, key=itemgetter(0), reverse=True):
             tenant.evict(key, goal_bytes)

@@ -182,11 +182,11 @@ class ColumnCache:
         chunks = [segment.chunk for segment in self._segments[start : end + 1]]
         return sum([len(chunk) for chunk in chunks if all(map(chunk.columns.get, paths))])
 
-    def note_use(self, path: Path) -> int:
-        """See `Use.note`."""
+    def note_use(self, path: Path) -> Use:
         if path not in self._uses:
             self._uses[path] = Use()
-        return self._uses[path].note()
+        (use := self._uses[path]).note()
+        return use
 
     def uses(self) -> Iterable[tuple[Path, Use]]:
         return self._uses.items()

@@ -12,7 +12,7 @@ from typing import Any, Final
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.columnar.segments import Array, Ints
-from psdb_store.columns.budget import COLUMN_BUDGET
+from psdb_store.columns.budget import COLUMN_BUDGET, Use
 from psdb_store.columns.packing import Packed, Path
 from psdb_store.pages.tables import PagedRecords, PinnedRecords
 from psdb_store.records.record import Record
@@ -31,11 +31,12 @@ class CachedColumns:
     def get(self, path: Path) -> tuple[Packed, Array] | None:
         return self._columns.get(path)
 
-    def put(self, path: Path, packed: Packed, stamps: Array, used_before: int) -> None:
+    def put(self, path: Path, packed: Packed, stamps: Array, use: Use, scan: int) -> None:
         """Cache a column if the budget allows it; see `ColumnMemory.admit`."""
         self.discard(path)
         size = packed.size_bytes + stamps.nbytes
-        if COLUMN_BUDGET.admit(size, used_before):
+        use.note_size(size, len(stamps))
+        if COLUMN_BUDGET.admit(size, use.width, scan):
             self._columns[path] = (packed, stamps)
             self.size_bytes += size
 

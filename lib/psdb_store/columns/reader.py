@@ -62,8 +62,6 @@ class ColumnReader:
         self._last_opened: tuple[Chunk, Ints, BsonValues] | None = None
         self._pinned: Chunk | None = None
         self._last_decoded: dict[Record, Document] = {}
-        self._previous_uses: dict[Path, int] = {}
-        self._bytes_per_record: dict[Path, float] = {}
         COLUMN_BUDGET.scans += 1
         self._scan = COLUMN_BUDGET.scans
 
@@ -120,35 +118,23 @@ class ColumnReader:
     @pausable
     def column(self, chunk: Chunk, path: Path) -> Packed:
         """Return a column of a chunk, using and updating the cache."""
-        self._note_use(path)
+        if self._cache is not None:
+            self._cache.note_use(path)
         cached = chunk.columns.get(path)
         if cached is None:
             packed = self._extract(chunk, path)
         else:
             packed, stamps = cached
             if stamps is chunk.stamps:
-                self._bytes_per_record.setdefault(path, packed.size_bytes / max(len(chunk), 1))
                 return packed
             rows, stale = self._changes(chunk, stamps)
             packed = packed.spliced(self._extract(stale, path), rows)
-        if chunk.is_latest:
-            self._note_use(path)  # it may have been evicted during a pause
-            self._bytes_per_record[path] = packed.size_bytes / max(len(chunk), 1)
-            used_before = self._scan if self._fits_cache else self._previous_uses.get(path, 0)
-            chunk.columns.put(path, packed, chunk.stamps, used_before)
+        if chunk.is_latest and self._cache is not None:
+            use = self._cache.note_use(path)  # again, because a pause may have evicted the column
+            chunk.columns.put(path, packed, chunk.stamps, use, self._scan)
             if self._collection.data is not None:
                 self._collection.data.cached_file.make_room()
         return packed
-
-    def _note_use(self, path: Path) -> None:
-        if self._cache is not None:
-            self._previous_uses.setdefault(path, self._cache.note_use(path))
-
-    @property
-    def _fits_cache(self) -> bool:
-        """Whether the columns that were read so far could be cached for the whole collection."""
-        size_bytes = sum(self._bytes_per_record.values()) * self._collection.count
-        return size_bytes <= COLUMN_BUDGET.bytes_max
 
     def _changes(self, chunk: Chunk, stamps: Array) -> tuple[Ints, Chunk]:
         """Return the arguments of `Packed.spliced` that bring a column up to date."""

@@ -49,7 +49,10 @@ class RecordMask:
         self._use.note()
         if (known := len(self._flags)) < next_rid:
             growth = next_rid + _GROWTH_IDS - known
-            if not COLUMN_BUDGET.admit(growth, self._use.last) or len(self._flags) != known:
+            if (
+                not COLUMN_BUDGET.admit(growth, self._use.width, self._use.last)
+                or len(self._flags) != known
+            ):
                 return None  # the admission itself may evict the mask
             self._flags += bytes([UNKNOWN]) * growth
         return self._flags

@@ -350,7 +350,7 @@ def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_column_that_cannot_fit_displaces_none_that_is_used_more_often(extracted, seed):
+def test_a_wide_column_displaces_no_narrow_one_that_is_in_use(extracted, seed):
     rng = random.Random(seed)
 
     async def scenario(world):
@@ -362,12 +362,12 @@ def test_a_column_that_cannot_fit_displaces_none_that_is_used_more_often(extract
         read(c, "a")
         read(c, "b")
         COLUMN_BUDGET.bytes_max = rng.randrange(2, 6) * cached_bytes()
-        for cycle in range(8):
-            assert read(c, "long") == [f"{n:200}" for n in range(960)]
-            extracted.clear()
-            for name in [*rng.choices("ab", k=rng.randrange(6)), "a", "b"]:
-                read(c, name)
-            assert cycle < 4 or not extracted  # its first use displaces any column
+        for _ in range(6):
+            for name in rng.sample(["a", "b", "long"] * 2, 6):
+                extracted.clear()
+                values = read(c, name)
+                assert len(values) == 960
+                assert name == "long" or not extracted
 
     run(scenario, SimDisk(1))
 
