@@ -297,6 +297,7 @@ def test_a_large_array_of_one_group_is_refused(monkeypatch: pytest.MonkeyPatch) 
 
     check = functools.partial(core.check_memory, limit_bytes=1000)
     monkeypatch.setattr("psdb_query.accumulators.collected.check_memory", check)
+    monkeypatch.setattr("psdb_query.accumulators.collected.SORT_MEMORY_BYTES_MAX", 1000)
     for accumulator in ({"$push": "$s"}, {"$addToSet": "$v"}):
         one = Case("memory", MANY, [{"$group": {"_id": None, "l": accumulator}}], [])
         with pytest.raises(MongoError) as caught:
