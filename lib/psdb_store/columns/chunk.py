@@ -39,6 +39,7 @@ class CachedColumns:
         if COLUMN_BUDGET.admit(size, use.width, scan):
             self._columns[path] = (packed, stamps)
             self.size_bytes += size
+            use.is_evicted = False  # the admission itself may have evicted its other chunks
 
     def discard(self, path: Path) -> None:
         if path in self._columns:

@@ -49,10 +49,8 @@ class RecordMask:
         self._use.note()
         if (known := len(self._flags)) < next_rid:
             growth = next_rid + _GROWTH_IDS - known
-            if (
-                not COLUMN_BUDGET.admit(growth, self._use.width, self._use.last)
-                or len(self._flags) != known
-            ):
+            fits = COLUMN_BUDGET.admit(growth, self._use.width, self._use.last)
+            if not fits or self._use.is_evicted:
                 return None  # the admission itself may evict the mask
             self._flags += bytes([UNKNOWN]) * growth
         return self._flags
