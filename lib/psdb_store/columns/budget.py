@@ -10,6 +10,7 @@ strings do not displace the numbers that are in use.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from math import inf
 from operator import itemgetter
 from typing import Any, Final, Protocol
 from weakref import WeakSet
@@ -54,6 +55,8 @@ class Use:
     @property
     def cost(self) -> float:
         """The cost of keeping it. An overdue use is expected to take as long again as it has."""
+        if not self._interval or not self.is_recent:  # no further use is expected
+            return inf
         age = COLUMN_BUDGET.scans - self.last
         return self.width * (1 + (self._interval - age if age <= self._interval else age))
 

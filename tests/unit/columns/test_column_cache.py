@@ -359,8 +359,8 @@ def test_a_wide_column_displaces_no_narrow_one_that_is_in_use(extracted, seed):
         await put(
             engine, c, *({"_id": n, "a": n / 3, "b": n, "long": f"{n:200}"} for n in range(960))
         )
-        read(c, "a")
-        read(c, "b")
+        for name in "abab":
+            read(c, name)
         COLUMN_BUDGET.bytes_max = rng.randrange(2, 6) * cached_bytes()
         for _ in range(6):
             for name in rng.sample(["a", "b", "long"] * 2, 6):
@@ -368,6 +368,26 @@ def test_a_wide_column_displaces_no_narrow_one_that_is_in_use(extracted, seed):
                 values = read(c, name)
                 assert len(values) == 960
                 assert name == "long" or not extracted
+
+    run(scenario, SimDisk(1))
+
+
+def test_a_wide_column_returns_after_a_single_report(extracted):
+    names = "abcdefghijklmnopqrst"
+
+    async def scenario(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        rows = [{"_id": n, "long": f"{n:200}", **dict.fromkeys(names, n / 3)} for n in range(960)]
+        await put(engine, c, *rows)
+        for _ in range(3):
+            read(c, "long")
+        COLUMN_BUDGET.bytes_max = cached_bytes()
+        for name in [*names, "long"]:
+            read(c, name)
+        extracted.clear()
+        assert read(c, "long") == [row["long"] for row in rows]
+        assert not extracted
 
     run(scenario, SimDisk(1))
 
