@@ -9,7 +9,7 @@ from psdb_base.documents.repeated_names import keep_first
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX
-from psdb_base.scheduling.pausing import pace, paced
+from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, paced
 from psdb_query.accumulators.core import (
     Accumulator,
     Column,
@@ -25,9 +25,6 @@ from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import compile_expression, is_nullish
 from psdb_query.sizes import size_of, sizes_of
-
-_BYTES_PER_STEP: Final = 50
-"""About this much of a value is measured in one step of `pace`."""
 
 
 class PushColumn(Column):
@@ -62,7 +59,7 @@ class PushColumn(Column):
         for value in values[count:]:
             self._bytes += (size := size_of(value))
             check_memory("$push", self._bytes)
-            pace(1 + size // _BYTES_PER_STEP)
+            pace(1 + size // BYTES_PER_STEP)
         self._measured = len(values), self._bytes
 
     def finish(self, slot: int) -> Any:
