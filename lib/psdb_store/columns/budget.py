@@ -1,76 +1,30 @@
 """The column caches of all collections in a process, as one cache of a `MemoryBudget`.
 
 Plain LRU would fail on scans: once the working set exceeds the limit, each column would be evicted
-just before it is needed again. A miss reads every record, however narrow the column is. Keeping a
-column therefore costs its width times the wait for its next use, and the costliest ones are evicted
-first. The cached part of a working set keeps its hits, a repeated query finds its columns, and long
-strings do not displace the numbers that are in use.
+just before it is needed again. A column therefore displaces only those that no scan has used since
+its own previous use, as in LIRS. Otherwise it is not cached, and the cached part of the working set
+keeps its hits. A column without a recent use is admitted at once, so a repeated query finds it. So
+is one whose interval between uses has more than doubled, which is therefore not part of a cycle.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from math import inf
-from operator import itemgetter
-from typing import Any, Final, Protocol
+from collections.abc import Callable
+from typing import Final, Protocol
 from weakref import WeakSet
 
-_RECENT_SCANS: Final = 32
-"""A longer interval between two uses predicts nothing."""
+RECENT_SCANS: Final = 32
+"""The use of a column is remembered for this many scans, even after its eviction."""
 
 
-class Use:
-    """When a column was used, and how wide it is. Time is measured in scans.
-
-    Attributes:
-        last: The time of its last use.
-        is_evicted: Whether it has been evicted completely since then.
-    """
-
-    __slots__ = ("_bytes", "_interval", "_records", "is_evicted", "last")
-
-    def __init__(self) -> None:
-        self.last, self.is_evicted = COLUMN_BUDGET.scans, True
-        self._interval = 0  # between its last two uses, or 0 if that is unknown
-        self._bytes = self._records = 1
-
-    def note(self) -> None:
-        if age := COLUMN_BUDGET.scans - self.last:
-            self._interval = age if self.is_recent else 0
-        self.last, self.is_evicted = COLUMN_BUDGET.scans, False
-
-    def note_size(self, size_bytes: int, records: int) -> None:
-        self._bytes += size_bytes
-        self._records += records
-
-    @property
-    def is_recent(self) -> bool:
-        return COLUMN_BUDGET.scans - self.last <= _RECENT_SCANS
-
-    @property
-    def width(self) -> float:
-        """The mean bytes for each record."""
-        return self._bytes / self._records
-
-    @property
-    def cost(self) -> float:
-        """The cost of keeping it. An overdue use is expected to take as long again as it has."""
-        if not self._interval or not self.is_recent:  # no further use is expected
-            return inf
-        age = COLUMN_BUDGET.scans - self.last
-        return self.width * (1 + (self._interval - age if age <= self._interval else age))
-
-
-class Tenant[K](Protocol):
-    """The cache of one collection, whose columns have keys of type `K`."""
+class Tenant(Protocol):
+    """The cache of one collection."""
 
     @property
     def size_bytes(self) -> int: ...
 
-    def uses(self) -> Iterable[tuple[K, Use]]: ...
-
-    def evict(self, key: K, goal_bytes: int) -> None:
-        """Drop parts of one column, until those of all tenants take `goal_bytes`."""
+    def evict(self, used_before: int, goal_bytes: int = 0) -> None:
+        """Drop columns last used before a scan, until those of all tenants take `goal_bytes`."""
         ...
 
 
@@ -89,9 +43,9 @@ class ColumnMemory:
         self.bytes_max = self.used_bytes = self.gathered_bytes = 0
         self.scans = 0
         self.on_growth: Callable[[], None] = lambda: None
-        self._measured_in = -1
-        self._refused: tuple[int, int, int] | None = None
-        self.tenants: WeakSet[Tenant[Any]] = WeakSet()
+        self._measured_in = self._evicted_in = -1
+        self._refused: tuple[int, int] | None = None
+        self.tenants: WeakSet[Tenant] = WeakSet()
 
     def add_gathered(self, size_bytes: int) -> None:
         self.gathered_bytes += size_bytes
@@ -106,40 +60,34 @@ class ColumnMemory:
         self.bytes_max = bytes_max
         if self.used_bytes > bytes_max:
             self.measure()
-        for used_before in (self.scans - 1, self.scans + 1):
-            self._evict(bytes_max, used_before, 0)
+        for age in (RECENT_SCANS, 1, -1):
+            for tenant in list(self.tenants) if self.used_bytes > bytes_max else ():
+                tenant.evict(self.scans - age, bytes_max)
 
-    def admit(self, size_bytes: int, width: float, scan: int) -> bool:
+    def admit(self, size_bytes: int, used_before: int = 0) -> bool:
         """Account for this much more if it fits, after evicting other columns if necessary.
 
-        A column stays if it was used since `scan` began, or if it costs less than this `width`.
-        Measuring and evicting visit every chunk, so a scan does not repeat them in vain.
+        Those without a recent use go first, and then as many as needed of those last used before
+        scan `used_before`. Measuring and evicting visit every chunk, so a scan does not repeat them
+        in vain.
         """
         self.on_growth()
         if self._measured_in != self.scans:
             self._measured_in = self.scans
             self.measure()
-        goal_bytes, attempt = self.bytes_max - size_bytes, (self.scans, scan, round(width))
-        if goal_bytes >= 0 and attempt != self._refused:
-            self._evict(goal_bytes, scan, width)
+        if self.used_bytes + size_bytes > self.bytes_max and self._evicted_in != self.scans:
+            self._evicted_in = self.scans
+            for tenant in self.tenants:
+                tenant.evict(self.scans - RECENT_SCANS)
+            self.measure()
+        goal_bytes, attempt = self.bytes_max - size_bytes, (self.scans, used_before)
+        if self.used_bytes > goal_bytes >= 0 and attempt != self._refused:
+            for tenant in self.tenants:
+                tenant.evict(used_before, goal_bytes)
             self._refused = attempt if self.used_bytes > goal_bytes else self._refused
         fits = self.used_bytes <= goal_bytes
         self.used_bytes += size_bytes if fits else 0
         return fits
-
-    def _evict(self, goal_bytes: int, used_before: int, cost_min: float) -> None:
-        if self.used_bytes <= goal_bytes:
-            return
-        candidates = [
-            (use.cost, tenant, key)
-            for tenant in self.tenants
-            for key, use in tenant.uses()
-            if not use.is_evicted and use.last < used_before and use.cost >= cost_min
-        ]
-        for _, tenant, key in sorted(candidates, key=itemgetter(0), reverse=True):
-            tenant.evict(key, goal_bytes)
-            if self.used_bytes <= goal_bytes:
-                return
 
 
 COLUMN_BUDGET: Final = ColumnMemory()

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Sequence
-from operator import attrgetter
+from collections.abc import Sequence
+from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb_store.columns.budget import COLUMN_BUDGET, Use
+from psdb_store.columns.budget import COLUMN_BUDGET, RECENT_SCANS
 from psdb_store.columns.chunk import Chunk
 from psdb_store.columns.packing import Path
 from psdb_store.pages.tables import PagedRecords
@@ -86,7 +86,8 @@ class ColumnCache:
         self._mask = mask
         self._narrowed: tuple[int, ColumnCache] | None = None
         self._segments: list[Segment] = []
-        self._uses: dict[Path, Use] = {}
+        self._last_used: dict[Path, int] = {}
+        self._intervals: dict[Path, int] = {}
         self._idle_passes = 0
         COLUMN_BUDGET.tenants.add(self)
 
@@ -182,23 +183,28 @@ class ColumnCache:
         chunks = [segment.chunk for segment in self._segments[start : end + 1]]
         return sum([len(chunk) for chunk in chunks if all(map(chunk.columns.get, paths))])
 
-    def note_use(self, path: Path) -> Use:
-        if path not in self._uses:
-            self._uses[path] = Use()
-        (use := self._uses[path]).note()
-        return use
+    def begin_use(self, path: Path) -> int:
+        """Return the scan before which a column must have been used last to give way to this."""
+        scans, former = COLUMN_BUDGET.scans, self._intervals.get(path) or RECENT_SCANS
+        previous = self._last_used.get(path, scans)
+        interval = self._intervals[path] = scans - previous
+        return previous if interval <= min(2 * former, RECENT_SCANS) else scans
 
-    def uses(self) -> Iterable[tuple[Path, Use]]:
-        return self._uses.items()
+    def note_use(self, path: Path) -> None:
+        self._last_used[path] = COLUMN_BUDGET.scans
 
-    def evict(self, key: Path, goal_bytes: int) -> None:
-        for segment in reversed(self._segments):
-            if COLUMN_BUDGET.used_bytes <= goal_bytes:
+    def evict(self, used_before: int, goal_bytes: int = 0) -> None:
+        """Drop columns last used before a scan, until those of all caches take `goal_bytes`."""
+        for path, scan in sorted(self._last_used.items(), key=itemgetter(1)):
+            if scan >= used_before:
                 return
-            segment.chunk.columns.discard(key)
-        self._uses[key].is_evicted = True
-        if not self._uses[key].is_recent:
-            del self._uses[key]
+            for segment in reversed(self._segments):
+                if COLUMN_BUDGET.used_bytes <= goal_bytes:
+                    return
+                segment.chunk.columns.discard(path)
+            if scan < COLUMN_BUDGET.scans - RECENT_SCANS:
+                del self._last_used[path]
+                self._intervals.pop(path, None)
 
     def has_expired(self) -> bool:
         """Count a pass of the periodic cleanup; return whether no scan has come for a while."""

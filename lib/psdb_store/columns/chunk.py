@@ -12,7 +12,7 @@ from typing import Any, Final
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.columnar.segments import Array, Ints
-from psdb_store.columns.budget import COLUMN_BUDGET, Use
+from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.columns.packing import Packed, Path
 from psdb_store.pages.tables import PagedRecords, PinnedRecords
 from psdb_store.records.record import Record
@@ -31,15 +31,13 @@ class CachedColumns:
     def get(self, path: Path) -> tuple[Packed, Array] | None:
         return self._columns.get(path)
 
-    def put(self, path: Path, packed: Packed, stamps: Array, use: Use, scan: int) -> None:
-        """Cache a column if the budget allows it; see `ColumnMemory.admit`."""
+    def put(self, path: Path, packed: Packed, stamps: Array, horizon: int) -> None:
+        """Cache a column if the budget allows it; see `ColumnCache.begin_use`."""
         self.discard(path)
         size = packed.size_bytes + stamps.nbytes
-        use.note_size(size, len(stamps))
-        if COLUMN_BUDGET.admit(size, use.width, scan):
+        if COLUMN_BUDGET.admit(size, horizon):
             self._columns[path] = (packed, stamps)
             self.size_bytes += size
-            use.is_evicted = False  # the admission itself may have evicted its other chunks
 
     def discard(self, path: Path) -> None:
         if path in self._columns:

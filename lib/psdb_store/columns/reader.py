@@ -62,8 +62,8 @@ class ColumnReader:
         self._last_opened: tuple[Chunk, Ints, BsonValues] | None = None
         self._pinned: Chunk | None = None
         self._last_decoded: dict[Record, Document] = {}
+        self._horizons: dict[Path, int] = {}
         COLUMN_BUDGET.scans += 1
-        self._scan = COLUMN_BUDGET.scans
 
     def slice_after(
         self, after: int, limit: int | None = None, *, is_masked: bool = False
@@ -119,6 +119,8 @@ class ColumnReader:
     def column(self, chunk: Chunk, path: Path) -> Packed:
         """Return a column of a chunk, using and updating the cache."""
         if self._cache is not None:
+            if path not in self._horizons:
+                self._horizons[path] = self._cache.begin_use(path)
             self._cache.note_use(path)
         cached = chunk.columns.get(path)
         if cached is None:
@@ -129,9 +131,8 @@ class ColumnReader:
                 return packed
             rows, stale = self._changes(chunk, stamps)
             packed = packed.spliced(self._extract(stale, path), rows)
-        if chunk.is_latest and self._cache is not None:
-            use = self._cache.note_use(path)  # again, because a pause may have evicted the column
-            chunk.columns.put(path, packed, chunk.stamps, use, self._scan)
+        if chunk.is_latest:
+            chunk.columns.put(path, packed, chunk.stamps, self._horizons.get(path, 0))
             if self._collection.data is not None:
                 self._collection.data.cached_file.make_room()
         return packed

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from psdb_store.columns.budget import COLUMN_BUDGET, Use
+from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.records.record import Record
 
 HIDDEN: Final = 0
@@ -34,7 +34,7 @@ class RecordMask:
         self.misses = self.narrowings = 0
         self.narrowed_to: int | None = None
         self._flags = bytearray()
-        self._use = Use()
+        self._last_used = 0
         COLUMN_BUDGET.tenants.add(self)
 
     def reset(self, predicate: object, *, is_stricter: bool) -> None:
@@ -46,11 +46,10 @@ class RecordMask:
 
     def flags_below(self, next_rid: int) -> bytearray | None:
         """Return the flags, which are valid until the next yield, or None if they do not fit."""
-        self._use.note()
+        self._last_used = COLUMN_BUDGET.scans
         if (known := len(self._flags)) < next_rid:
             growth = next_rid + _GROWTH_IDS - known
-            fits = COLUMN_BUDGET.admit(growth, self._use.width, self._use.last)
-            if not fits or self._use.is_evicted:
+            if not COLUMN_BUDGET.admit(growth) or len(self._flags) != known:
                 return None  # the admission itself may evict the mask
             self._flags += bytes([UNKNOWN]) * growth
         return self._flags
@@ -81,9 +80,6 @@ class RecordMask:
     def size_bytes(self) -> int:
         return len(self._flags)
 
-    def uses(self) -> list[tuple[None, Use]]:
-        return [(None, self._use)]
-
-    def evict(self, key: None, goal_bytes: int) -> None:  # noqa: ARG002 -- flags go all at once
-        self._use.is_evicted = True
-        self.reset(self.predicate, is_stricter=True)
+    def evict(self, used_before: int, goal_bytes: int = 0) -> None:
+        if self._last_used < used_before and COLUMN_BUDGET.used_bytes > goal_bytes:
+            self.reset(self.predicate, is_stricter=True)

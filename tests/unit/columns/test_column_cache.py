@@ -337,57 +337,15 @@ def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
                 assert cached_bytes() <= COLUMN_BUDGET.bytes_max
             return sum(extracted) // 384
 
-        cost("abc" * 2)
-        assert cost("abc" * 4) == 6  # LRU would read all twelve
+        assert cost("abc" * 3) == 3  # only one of them is read each time
         cost("bc" * 17)
         assert (cost("bc"), cost("a")) == (0, 1)
         assert cost("aaa") == 0  # it had no recent use, and has displaced `b`
-        for name in "bcabca":  # whatever came before, a repeated query finds its column
-            assert cost(name) <= 1
-            assert cost(name) == 0
-
-    run(scenario, SimDisk(1))
-
-
-@pytest.mark.parametrize("seed", range(4))
-def test_a_wide_column_displaces_no_narrow_one_that_is_in_use(extracted, seed):
-    rng = random.Random(seed)
-
-    async def scenario(world):
-        engine = await open_engine(world)
-        c = await engine.create_collection("db", "c", {})
-        await put(
-            engine, c, *({"_id": n, "a": n / 3, "b": n, "long": f"{n:200}"} for n in range(960))
-        )
-        for name in "abab":
-            read(c, name)
-        COLUMN_BUDGET.bytes_max = rng.randrange(2, 6) * cached_bytes()
-        for _ in range(6):
-            for name in rng.sample(["a", "b", "long"] * 2, 6):
-                extracted.clear()
-                values = read(c, name)
-                assert len(values) == 960
-                assert name == "long" or not extracted
-
-    run(scenario, SimDisk(1))
-
-
-def test_a_wide_column_returns_after_a_single_report(extracted):
-    names = "abcdefghijklmnopqrst"
-
-    async def scenario(world):
-        engine = await open_engine(world)
-        c = await engine.create_collection("db", "c", {})
-        rows = [{"_id": n, "long": f"{n:200}", **dict.fromkeys(names, n / 3)} for n in range(960)]
-        await put(engine, c, *rows)
-        for _ in range(3):
-            read(c, "long")
-        COLUMN_BUDGET.bytes_max = cached_bytes()
-        for name in [*names, "long"]:
-            read(c, name)
-        extracted.clear()
-        assert read(c, "long") == [row["long"] for row in rows]
-        assert not extracted
+        assert (cost("b"), cost("b")) == (1, 0)  # it was frequent before its pause
+        cost("aabbcc")
+        assert cost("aabbcc" * 3) <= 9  # a repeated query finds its column
+        cost("abc" * 2)
+        assert cost("abc" * 3) == 3
 
     run(scenario, SimDisk(1))
 
