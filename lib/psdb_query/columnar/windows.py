@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import pairwise
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from psdb_base.former_behavior import Former
 from psdb_base.numpy_import import np
@@ -23,13 +25,14 @@ from psdb_query.columnar.column import (
     OTHER,
     Column,
 )
-from psdb_query.columnar.fallback import count_kernel, require
+from psdb_query.columnar.fallback import attempt, count_kernel, require
 from psdb_query.columnar.nested import arrays
 from psdb_query.columnar.ordering import sort_keys
 from psdb_query.columnar.segments import Floats, Ints, Mask, offsets_of, owners_of, ranges
 from psdb_query.columnar.summation import RangeSums, range_sums
 from psdb_query.numeric import INT64_MAX, INT64_MIN
 from psdb_query.windows.bounds import EXACT_MAX, ROUNDING_MARGIN, Bounds
+from psdb_query.windows.sliding import two_sum
 
 _SORTED_ELEMENTS_MAX: Final = 1 << 20
 """The most rows, summed over all windows, that one step sorts."""
@@ -124,6 +127,10 @@ def shifted(values: Column, windows: Windows, default: Column) -> Column:
 
 
 def _sums(values: Column, windows: Windows) -> RangeSums:
+    return attempt(_exact_sums, values, windows) or _running_sums(values, windows)
+
+
+def _exact_sums(values: Column, windows: Windows) -> RangeSums:
     magnitudes = np.abs(values.doubles()[values.tags == DOUBLE])
     if magnitudes.any():
         steps = int((np.arange(len(values)) - windows.partition_starts).max()) + 1
@@ -131,6 +138,22 @@ def _sums(values: Column, windows: Windows) -> RangeSums:
         finest = np.spacing(magnitudes[magnitudes != 0].min())
         require(magnitudes.max() * terms * steps <= finest * 2.0**_COMPENSATED_BITS)
     return range_sums(values, windows.starts, windows.ends)
+
+
+def _running_sums(values: Column, windows: Windows) -> RangeSums:
+    """Repeat the roundings of `DoubleDouble`, one partition at a time."""
+    require(not windows.is_sliding)
+    is_double = values.tags == DOUBLE
+    doubles, totals = np.where(is_double, values.doubles(), 0.0), np.zeros(len(values) + 1)
+    for start, end in pairwise([*np.unique(windows.partition_starts).tolist(), len(values)]):
+        count_kernel(end - start)
+        highs = np.cumsum(np.append(0.0, doubles[start:end]))
+        errors = two_sum(highs[:-1], doubles[start:end])[1]
+        totals[start + 1 : end + 1] = highs[1:] + np.cumsum(errors)
+    require(np.isfinite(totals).all())
+    others = Column(values.tags, np.where(is_double, 0, values.data))
+    sums = range_sums(others, windows.starts, windows.ends)
+    return replace(sums, doubles=np.where(windows.starts < windows.ends, totals[windows.ends], 0.0))
 
 
 def _sum(values: Column, windows: Windows) -> Column:

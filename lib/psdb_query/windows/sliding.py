@@ -13,7 +13,7 @@ from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from bson.decimal128 import Decimal128
 
@@ -40,6 +40,9 @@ from psdb_query.numeric import (
     to_double,
 )
 from psdb_query.windows.bounds import Window
+
+if TYPE_CHECKING:
+    from psdb_query.columnar.segments import Floats
 
 
 class WindowState(ABC):
@@ -108,8 +111,8 @@ class NonRemovableWindow(WindowState):
         return self._state.finish()
 
 
-def two_sum(a: float, b: float) -> tuple[float, float]:
-    """Return the sum of two doubles and its rounding error."""
+def two_sum[T: (float, Floats)](a: T, b: T) -> tuple[T, T]:
+    """Return the sum of two doubles, or of two arrays of them, and its rounding error."""
     total = a + b
     part = total - a
     return total, (a - (total - part)) + (b - part)

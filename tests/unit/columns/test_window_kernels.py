@@ -106,6 +106,23 @@ def test_windows_with_a_collation_agree():
     asyncio.run(scenario())
 
 
+@pytest.mark.parametrize("seed", range(8))
+def test_running_sums_of_very_different_doubles_round_as_in_row_code(seed):
+    rng = random.Random(seed)
+    doubles = [rng.uniform(-1, 1) * 10.0 ** rng.randrange(-40, 40) for _ in range(20)]
+    pool = [*doubles, *(-x for x in doubles), 0.0, -0.0, 3, Int64(2**40), None, "a"]
+    documents = [{"_id": n, "p": rng.randrange(4), "x": rng.choice(pool)} for n in range(400)]
+    output = {
+        f"w{upper}{name[1:]}": {name: "$x", "window": {kind: ["unbounded", upper]}}
+        for name, kind in (("$sum", "documents"), ("$avg", "range"))
+        for upper in (-3, 0, 2, "unbounded")
+    }
+    stage = {"$setWindowFields": {"partitionBy": "$p", "sortBy": {"_id": 1}, "output": output}}
+    assert asyncio.run(_compare(documents, stage))
+    for special in (float("inf"), float("nan"), 1.7e308):
+        asyncio.run(_compare([*documents, *({"_id": n, "x": special} for n in (400, 401))], stage))
+
+
 def test_a_large_partition_without_a_kernel_stays_whole():
     documents = [{"_id": n, "x": [n]} for n in range(3000)]
     output = {"least": {"$min": "$x"}, "position": {"$documentNumber": {}}}
