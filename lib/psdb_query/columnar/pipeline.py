@@ -84,7 +84,7 @@ class ColumnPipeline:
         """Return the paths that are read, if all rows reach a `$group` or `$sort` one for one."""
         for at, each in enumerate(self.stages):
             if each.stage.name in ("$group", "$sort"):
-                return needed_paths(stage.stage for stage in self.stages[: at + 1])
+                return needed_paths([stage.stage for stage in self.stages[: at + 1]])
             if not isinstance(each, Project):
                 break
         return None

@@ -163,20 +163,15 @@ def gains_from_columns(stages: Sequence[Stage], *, encodes: bool) -> bool:
     return needed_paths(stages) is not None or any(STAGES[s.name].selects for s in vectorized)
 
 
-def needed_paths(stages: Iterable[Stage]) -> frozenset[str] | None:
+def needed_paths(stages: Sequence[Stage]) -> frozenset[str] | None:
     """Return the dotted paths that the stages read from their input, or None for all fields."""
-    needed: set[str] = set()
-    for stage in stages:
-        needed.update(paced(stage.reads))
-        if "" in needed:
-            return None
-        if stage.reads_exhaustive:
-            return frozenset(needed)
-    return None
+    if not any(stage.reads_exhaustive for stage in stages):
+        return None
+    return None if "" in (paths := named_paths(stages)) else paths
 
 
 def named_paths(stages: Iterable[Stage]) -> frozenset[str]:
-    """Like `needed_paths`, but only those that the stages name, even if they pass all fields on."""
+    """Return the paths that the stages name, up to the first one that passes no other field on."""
     named: set[str] = set()
     for stage in stages:
         named.update(paced(stage.reads))
