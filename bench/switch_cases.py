@@ -70,6 +70,7 @@ def load(db: Database) -> None:
         )
         db.many.insert_many(row | {"five": row["_id"] % 5} for row in _rows(MANY_DOCUMENTS))
         db.many.create_index("k")
+        db.many.create_index([("text0", "text")])
         db.many.create_index(["five", "v"])
         db.create_collection("series", timeseries={"timeField": "t", "metaField": "m"})
         db.series.insert_many(
@@ -148,6 +149,7 @@ def _longest_ping(db: Database) -> float:
 
 
 BATCH = _rows(1000)
+BY_SCORE = {"score": {"$meta": "textScore"}}
 WIDE = {f"field{n}": n for n in range(100_000)}
 INCREMENT = {"$inc": {"v": 1}}
 TEN, SKIP, COUNT = {"$limit": 10}, {"$skip": 10}, {"$count": "n"}
@@ -185,6 +187,11 @@ CASES = {
     "preparedStatements": Case("Count by an index", lambda db: db.large.count_documents({"k": 7})),
     "rereadRecords": Case(
         "Scan six fields of 2 KB documents in turn after a restart", _scan_fields, cold=True
+    ),
+    "scoreCutoff": Case(
+        "Ten best of 60,000 text matches after a restart",
+        lambda db: list(db.many.find({"$text": {"$search": "value"}}, sort=BY_SCORE, limit=10)),
+        cold=True,
     ),
     "slicedWrites": Case(
         "Longest ping during an insert of 100,000 index keys", _longest_ping, is_latency=True

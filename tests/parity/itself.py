@@ -40,10 +40,12 @@ ALWAYS_SHARDED = (7, 10)
 """The positions in the rotation that always run through a router: pipelines and queries."""
 OF_ROUTER = ("plainMerges", "preparedStatements")
 """The optimizations that a router must use. Members do not have the first."""
-OF_OPLOG = "oplogShortcuts"
-"""No area of the rotation reads the oplog, so `test_oplog_times` compares this switch."""
-OF_SCRIPTS = "gatheredCalls"
-"""No area calls scripts for many documents, so `test_javascript` compares this switch."""
+COMPARED_ELSEWHERE = {
+    "gatheredCalls": "test_javascript",
+    "oplogShortcuts": "test_oplog_times",
+    "scoreCutoff": "test_geo_and_text",
+}
+"""The switches that no area of the rotation reaches, with the tests that compare them."""
 WATCHED = ("bulk", "constraints", "writes")
 """The areas whose change events and counters are compared too."""
 LEARN_EVERY = "psdb_server.dispatch.templates.LEARN_EVERY"
@@ -153,7 +155,7 @@ def main(arguments):
     (options, arguments), uses = parser.parse_known_args(arguments), Counter()
     failed = run_seeds(__doc__, arguments, lambda seed: compare(seed, uses, options.version))
     print("Uses:", dict(uses))
-    expected = [name for name in OPTIMIZATIONS if name not in (OF_ROUTER[0], OF_OPLOG, OF_SCRIPTS)]
+    expected = [name for name in OPTIMIZATIONS if name not in (OF_ROUTER[0], *COMPARED_ELSEWHERE)]
     expected += [f"{name} on a router" for name in OF_ROUTER]
     unused = [name for name in expected if not uses[name]]
     if unused:

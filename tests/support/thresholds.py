@@ -88,7 +88,11 @@ _BY_MODULE = {
     },
     "psdb_query.columnar.pipeline": {"_ENCODED_ROWS_MAX": SEVERAL, "_ENCODED_ROWS_MIN": FEW},
     "psdb_query.columnar.segments": {"_TABLE_SLOTS_PER_ROW": (0, 1)},
-    "psdb_query.columnar.stages.group": {"_FEW_GROUPS": FEW, "_LONG_STEP_ROWS": FEW},
+    "psdb_query.columnar.stages.group": {
+        "_FEW_GROUPS": FEW,
+        "_LONG_STEP_BYTES": SIZES,
+        "_LONG_STEP_ROWS": FEW,
+    },
     "psdb_query.columnar.stages.model": {
         "BATCH_ROWS_MAX": SEVERAL,
         "DECODE_ROWS": FEW,

@@ -362,6 +362,7 @@ class Sort(Node, Struct, frozen=True):
             self.limit,
             self.memory_bytes,
             query.spill_bytes,
+            query.filter.context.uses,
             bounded=query.bounds_memory,
         )
 

@@ -445,7 +445,8 @@ def test_a_stored_definition_keeps_a_ring_that_a_new_one_may_not_have() -> None:
     assert ring[-1] == [180, 0]
 
 
-def test_the_best_of_many_matches_begin_the_whole_order(db: Db) -> None:
+def test_the_best_of_many_matches_begin_the_whole_order(member_db: Db) -> None:
+    db, admin = member_db, member_db.client.admin
     count = 24_000  # a sort with a limit first discards rows once it has 20,000
     texts = ["tide " * (1 + n % 7) + "pier " * (n // 5900) for n in range(count)]
     db.c.insert_many({"_id": n, "t": text} for n, text in enumerate(texts))
@@ -454,6 +455,11 @@ def test_the_best_of_many_matches_begin_the_whole_order(db: Db) -> None:
     projection = {"_id": 1, **score}
     ranked = list(db.c.find(query, projection, sort=score))
     assert len(ranked) == count
-    for skip, limit in [(0, 1), (5, 60), (0, 3000)]:
-        found = list(db.c.find(query, projection, sort=score, skip=skip, limit=limit))
-        assert found == ranked[skip : skip + limit]
+    for disabled in (["scoreCutoff"], []):
+        admin.command("setParameter", 1, disabledOptimizations=disabled)
+        before = admin.command("serverStatus")["load"]["optimizations"]["scoreCutoff"]
+        for skip, limit in [(0, 1), (5, 60), (0, 3000)]:
+            found = list(db.c.find(query, projection, sort=score, skip=skip, limit=limit))
+            assert found == ranked[skip : skip + limit]
+        after = admin.command("serverStatus")["load"]["optimizations"]["scoreCutoff"]
+        assert (after == before) == bool(disabled)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from heapq import heappop, heappush, heapreplace
 from math import inf
 from operator import attrgetter
@@ -253,6 +253,7 @@ class Sort(Stage):
         "_sorted",
         "_sorter",
         "_spill_bytes",
+        "_uses",
         "total_bytes",
     )
 
@@ -265,6 +266,7 @@ class Sort(Stage):
         limit: int | None,
         memory_bytes: int,
         spill_bytes: float,
+        uses: Callable[[str], bool],
         *,
         bounded: bool,
     ) -> None:
@@ -273,6 +275,7 @@ class Sort(Stage):
         self._collection = collection
         self._memory_bytes = memory_bytes
         self._spill_bytes = spill_bytes
+        self._uses = uses
         self._row_bytes = 0.0  # the mean memory of a row beyond its document
         self._bounded = bounded
         self._held_bytes = 0
@@ -343,7 +346,7 @@ class Sort(Stage):
         """Discard all but the first `limit` rows in sort order."""
         self._rows, self._keyed = self._order()[:limit], None
         self._held_bytes = sum([len(row.raw) for row in self._rows])
-        if len(self._rows) == limit > 0 and not self._sorter.reads:
+        if len(self._rows) == limit > 0 and not self._sorter.reads and self._uses("scoreCutoff"):
             self._cutoff = self._key(self._rows[-1])
 
     @pausable
