@@ -52,7 +52,7 @@ class TopBottomState(State):
                 entries[0] = value
             return
         entries.append(value)
-        if len(entries) > 2 * self._n + 64:
+        if len(entries) > self._n + self._n // 4:  # the surplus counts toward the memory limit
             self._trim()
 
     def _trim(self) -> None:

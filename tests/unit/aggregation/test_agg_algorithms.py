@@ -352,3 +352,14 @@ def test_windows_cover_every_pair_of_bounds() -> None:
                 assert window[0] >= last[0]
                 assert window[1] >= last[1]
                 last = window
+
+
+@pytest.mark.parametrize(("name", "first"), [("$topN", 0), ("$bottomN", 5700)])
+def test_the_memory_of_ranked_groups_depends_on_their_results(name, first):
+    documents = [{"_id": n, "g": n % 100} for n in range(6000)]
+    ranking = {name: {"n": 3, "sortBy": {"_id": 1}, "output": "$_id"}}
+    pipeline = [{"$group": {"_id": "$g", "ids": ranking}}]
+    case = Case("ranked", documents, pipeline, [])
+    assert run_case(case, memory_bytes=120_000, allow_disk_use=False) == [
+        {"_id": g, "ids": [first + g, first + g + 100, first + g + 200]} for g in range(100)
+    ]
