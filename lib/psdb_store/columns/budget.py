@@ -3,8 +3,8 @@
 Plain LRU would fail on scans: once the working set exceeds the limit, each column would be evicted
 just before it is needed again. A column therefore displaces only those that no scan has used since
 its own previous use, as in LIRS. Otherwise it is not cached, and the cached part of the working set
-keeps its hits. A column without a recent use is admitted at once, so a repeated query finds it. So
-is one whose interval between uses has more than doubled, which is therefore not part of a cycle.
+keeps its hits. So that a repeated query finds its columns, one is admitted at once if it has no
+recent use, or if its last two uses were by consecutive scans.
 """
 
 from __future__ import annotations

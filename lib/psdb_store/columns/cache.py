@@ -87,7 +87,7 @@ class ColumnCache:
         self._narrowed: tuple[int, ColumnCache] | None = None
         self._segments: list[Segment] = []
         self._last_used: dict[Path, int] = {}
-        self._intervals: dict[Path, int] = {}
+        self._is_repeated: dict[Path, bool] = {}
         self._idle_passes = 0
         COLUMN_BUDGET.tenants.add(self)
 
@@ -184,11 +184,11 @@ class ColumnCache:
         return sum([len(chunk) for chunk in chunks if all(map(chunk.columns.get, paths))])
 
     def begin_use(self, path: Path) -> int:
-        """Return the scan before which a column must have been used last to give way to this."""
-        scans, former = COLUMN_BUDGET.scans, self._intervals.get(path) or RECENT_SCANS
+        """Return a scan's *horizon* for a column, which may evict those last used before it."""
+        scans, was_repeated = COLUMN_BUDGET.scans, self._is_repeated.get(path)
         previous = self._last_used.get(path, scans)
-        interval = self._intervals[path] = scans - previous
-        return previous if interval <= min(2 * former, RECENT_SCANS) else scans
+        self._is_repeated[path] = previous == scans - 1
+        return scans if was_repeated or previous < scans - RECENT_SCANS else previous
 
     def note_use(self, path: Path) -> None:
         self._last_used[path] = COLUMN_BUDGET.scans
@@ -204,7 +204,7 @@ class ColumnCache:
                 segment.chunk.columns.discard(path)
             if scan < COLUMN_BUDGET.scans - RECENT_SCANS:
                 del self._last_used[path]
-                self._intervals.pop(path, None)
+                self._is_repeated.pop(path, None)
 
     def has_expired(self) -> bool:
         """Count a pass of the periodic cleanup; return whether no scan has come for a while."""

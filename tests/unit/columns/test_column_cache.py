@@ -341,11 +341,13 @@ def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
         cost("bc" * 17)
         assert (cost("bc"), cost("a")) == (0, 1)
         assert cost("aaa") == 0  # it had no recent use, and has displaced `b`
-        assert (cost("b"), cost("b")) == (1, 0)  # it was frequent before its pause
+        assert (cost("b"), cost("b"), cost("b")) == (1, 1, 0)  # its second use displaces `c`
         cost("aabbcc")
         assert cost("aabbcc" * 3) <= 9  # a repeated query finds its column
         cost("abc" * 2)
-        assert cost("abc" * 3) == 3
+        for pause in (0, 5, 0, 20, 1, 12):
+            COLUMN_BUDGET.scans += pause  # the scans of other collections
+            assert cost("abc") == 1
 
     run(scenario, SimDisk(1))
 
