@@ -19,10 +19,10 @@ WEIGHTS: Final = {
     "pages": 4,
     "records": 4,
     "search": 4,
-    "shapes": 4,
+    "shapes": 2,
     "statements": 1,
 }
-"""A miss reads a file or validates a polygon (weight 4), repeats a scan (2), or is cheap (1)."""
+"""A miss costs 4 to read a file, 2 to scan or to validate a polygon, and 1 to compute less."""
 _CACHES_SHARE_MIN: Final = 16
 """The caches get this fraction of the budget even if memory that cannot be evicted exceeds it."""
 _STEP_DIVISOR: Final = 64

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_query.geo.stored_shapes import SHAPE_CACHE
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.core.storage import Storage
@@ -46,6 +47,7 @@ class Reaper:
         for collection in self._storage.engine.catalog.all():
             if collection.column_cache is not None and collection.column_cache.has_expired():
                 collection.column_cache = None
+        SHAPE_CACHE.release_if_idle(self._clock.monotonic())
         self._backups.expire(self._clock.monotonic())
         horizon_ms = self._idle_timeout.horizon_ms()
         if horizon_ms is None or not self.expires_sessions or not self._admission.may_start():
