@@ -141,7 +141,7 @@ def _exact_sums(values: Column, windows: Windows) -> RangeSums:
 
 
 def _running_sums(values: Column, windows: Windows) -> RangeSums:
-    """Repeat the roundings of `DoubleDouble`, one partition at a time."""
+    """Reproduce the rounding of `DoubleDouble`, one partition at a time."""
     require(not windows.is_sliding)
     is_double = values.tags == DOUBLE
     doubles, totals = np.where(is_double, values.doubles(), 0.0), np.zeros(len(values) + 1)

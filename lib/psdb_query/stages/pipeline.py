@@ -171,7 +171,7 @@ def needed_paths(stages: Sequence[Stage]) -> frozenset[str] | None:
 
 
 def named_paths(stages: Iterable[Stage]) -> frozenset[str]:
-    """Return the paths that the stages name, up to the first one that passes no other field on."""
+    """Return the paths that the stages name, up to the first that discards all other fields."""
     named: set[str] = set()
     for stage in stages:
         named.update(paced(stage.reads))
