@@ -146,8 +146,8 @@ _BY_MODULE = {
     "psdb_query.search.slices": {"BATCH": FEW},
     "psdb_query.search.vector.scan": {"_EXACT_ELEMENTS": FEW, "_BLOCK_ROWS": FEW},
     "psdb_query.sorting": {"_PLAIN_ELEMENTS_MAX": FEW, "_TOP_K_SLACK": FEW},
+    "psdb_query.stages.coalescing": {"_COALESCED_DOCUMENTS": FEW},
     "psdb_query.stages.grouping.facet": {"_PARTS_COUNTED": FEW},
-    "psdb_query.stages.grouping.group": {"_COALESCED_DOCUMENTS": FEW},
     "psdb_query.stages.joins.full_read": {"COLUMN_SPEEDUP": FEW, "QUERY_WORK": (0, 1, 2)},
     "psdb_query.stages.joins.lookup": {"_BULK_UNWIND_MAX": FEW},
     "psdb_query.stages.joins.join_algorithms": {

@@ -200,3 +200,20 @@ def test_the_slices_of_arrays_agree():
         ]
         for operands in (["$a", "$p"], ["$a", "$p", "$n"]):
             asyncio.run(_compare(documents, {"$project": {"r": {"$slice": operands}}}))
+
+
+def test_small_partitions_share_batches_and_precede_a_later_error():
+    documents = [{"_id": n, "p": n // 2, "x": 1} for n in range(1001)]
+    documents[-1]["x"] = 0
+    output = {"w": {"$sum": {"$divide": [1, "$x"]}}}
+    stage = {"$setWindowFields": {"partitionBy": "$p", "output": output}}
+    pipeline, sizes = compile_pipeline([stage], DEFAULT_CONTEXT), []
+
+    async def scenario():
+        async for batch in pipeline.run(batches(documents, 100), Run(World(), {})):
+            sizes.append(len(batch))  # noqa: PERF401 -- the loop ends with an error
+
+    with pytest.raises(MongoError, match="zero"):
+        asyncio.run(scenario())
+    assert sum(sizes) == 1000
+    assert len(sizes) < 50

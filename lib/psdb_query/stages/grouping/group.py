@@ -17,7 +17,7 @@ from bson.int64 import Int64
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import CHUNK, Pause, pace, paced
+from psdb_base.scheduling.pausing import CHUNK, pace, paced
 from psdb_query.accumulators.core import (
     COLUMNS,
     OBSERVER,
@@ -35,6 +35,7 @@ from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
 from psdb_query.stages.batch_sizes import BATCH_BYTES, BatchSizer, builds_values, memory_of
+from psdb_query.stages.coalescing import coalesce_batches
 from psdb_query.stages.grouping.selected_sizes import SelectedSizes
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import (
@@ -51,7 +52,6 @@ from psdb_query.stages.spilling import Record, SortedRuns
 from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
 
 _SLOT_BYTES: Final = 200
-_COALESCED_DOCUMENTS: Final = 256
 _INCLUSIONS: Final = (Decimal128, Int64, bool, float, int)
 
 
@@ -227,31 +227,6 @@ class GroupStage(Stage):
         if self.merging:
             spec["$doingMerge"] = True
         return {"$group": spec}
-
-
-async def coalesce_batches(source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-    """Combine small batches, for which the per-batch overhead of grouping would dominate.
-
-    Batches that took long enough to cause a pause are passed on, because freeing many at once
-    would stall the event loop.
-    """
-    pending: Batch = []
-    pauses, size = Pause.count, 0
-    async for batch in source:
-        await run.ports.yield_point(len(batch))
-        if type(batch) is MetaBatch or (not pending and len(batch) >= _COALESCED_DOCUMENTS):
-            if pending:
-                yield pending
-                pending = []
-            yield batch
-            continue
-        pending = pending + batch
-        size += memory_of(batch)
-        if len(pending) >= _COALESCED_DOCUMENTS or size >= BATCH_BYTES or Pause.count != pauses:
-            yield pending
-            pending, pauses, size = [], Pause.count, 0
-    if pending:
-        yield pending
 
 
 class GroupTable:
