@@ -22,7 +22,7 @@ WEIGHTS: Final = {
     "shapes": 2,
     "statements": 1,
 }
-"""A miss costs 4 to read a file, 2 to scan or to validate a polygon, and 1 to compute less."""
+"""The cost of a miss: 4 for a file read, 2 for a scan or a polygon, and 1 for cheaper work."""
 _CACHES_SHARE_MIN: Final = 16
 """The caches get this fraction of the budget even if memory that cannot be evicted exceeds it."""
 _STEP_DIVISOR: Final = 64

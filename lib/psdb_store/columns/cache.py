@@ -184,7 +184,10 @@ class ColumnCache:
         return sum([len(chunk) for chunk in chunks if all(map(chunk.columns.get, paths))])
 
     def begin_use(self, path: Path) -> int:
-        """Return a scan's *horizon* for a column, which may evict those last used before it."""
+        """Record that a scan begins to use a column, and return its *horizon*.
+
+        Columns that were last used before that scan may be evicted to admit this one.
+        """
         scans, was_repeated = COLUMN_BUDGET.scans, self._is_repeated.get(path)
         previous = self._last_used.get(path, scans)
         self._is_repeated[path] = previous == scans - 1
