@@ -18,8 +18,8 @@ _COALESCED_DOCUMENTS: Final = 256
 async def coalesce_batches(source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
     """Yield the same documents in fewer batches.
 
-    Batches that took long enough to cause a pause are passed on, because freeing many at once
-    would stall the event loop.
+    Batches that took long enough to cause a pause are yielded immediately, because freeing many
+    at once would stall the event loop.
     """
     pending: Batch = []
     pauses, size = Pause.count, 0

@@ -206,11 +206,11 @@ def test_small_partitions_share_batches_and_precede_a_later_error():
     documents = [{"_id": n, "p": n // 2, "x": 1} for n in range(1001)]
     documents[-1]["x"] = 0
     output = {"w": {"$sum": {"$divide": [1, "$x"]}}}
-    stage = {"$setWindowFields": {"partitionBy": "$p", "output": output}}
-    pipeline, sizes = compile_pipeline([stage], DEFAULT_CONTEXT), []
+    stages = [{"$setWindowFields": {"partitionBy": "$p", "output": output}}, {"$unset": "x"}]
+    pipeline, sizes = ColumnPipeline(compile_pipeline(stages, DEFAULT_CONTEXT)), []
 
     async def scenario():
-        async for batch in pipeline.run(batches(documents, 100), Run(World(), {})):
+        async for batch in pipeline.run(stream_of([stored_batch(documents)]), Run(World(), {})):
             sizes.append(len(batch))  # noqa: PERF401 -- the loop ends with an error
 
     with pytest.raises(MongoError, match="zero"):

@@ -104,12 +104,15 @@ class ColumnStage[S: Stage]:
                 self.fallback_rows += len(documents)
                 yield documents
 
-        results = self.stage.run(counted(), run)
+        results = self.run_rows(counted(), run)
         try:
             async for documents in results:
                 yield batch_of(documents)
         finally:
             await close(results)
+
+    def run_rows(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+        return self.stage.run(source, run)
 
 
 class ColumnTransform[S: Stage](ColumnStage[S]):

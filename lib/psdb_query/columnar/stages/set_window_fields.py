@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -37,8 +37,11 @@ from psdb_query.columnar.windows import (
 from psdb_query.context import Env
 from psdb_query.expressions.core import Expr, compile_expression, constant
 from psdb_query.numeric import as_int32
+from psdb_query.stages.coalescing import coalesce_batches
 from psdb_query.stages.model import Run, Stage
+from psdb_query.stages.ports import Batch
 from psdb_query.stages.series.set_window_fields import SetWindowFieldsStage
+from psdb_query.stages.table import STAGES as STAGE_TRAITS
 from psdb_query.windows.bounds import CURRENT, UNBOUNDED, WHOLE_PARTITION, Bounds, parse_bounds
 from psdb_query.windows.table import VECTORIZED
 
@@ -160,6 +163,12 @@ class SetWindowFields(ColumnStage[SetWindowFieldsStage]):
             unfinished.append(batch)
         async for result in self._finish(unfinished, run):
             yield result
+
+    def run_rows(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+        """Row code yields a batch for each partition, which may be too small for a kernel."""
+        results = super().run_rows(source, run)
+        is_vectorized = self.later and STAGE_TRAITS[self.later[0].name].vectorized
+        return coalesce_batches(results, run) if is_vectorized else results
 
     async def _finish(self, batches: list[Column], run: Run) -> Batches:
         """Evaluate complete partitions, which must not be divided for row code either."""

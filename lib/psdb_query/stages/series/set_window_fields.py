@@ -18,7 +18,6 @@ from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, compile_expression, split_path
 from psdb_query.projections.placeholders import may_be_missing
 from psdb_query.sorting import Sorter, SortPart, compile_sort
-from psdb_query.stages.coalescing import coalesce_batches
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import ModifiedPaths, Run, Stage, StageContext, modified_by_setting
 from psdb_query.stages.ports import Batch
@@ -85,10 +84,7 @@ class SetWindowFieldsStage(Stage):
             if not may_be_missing(operand.get("$shift", {}).get("default"))
         )
 
-    def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        return coalesce_batches(self._partitions(source, run), run)
-
-    async def _partitions(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+    async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Buffer, evaluate and output one partition at a time."""
         current = _PartitionBuffer(self, run)
         try:
