@@ -363,20 +363,3 @@ def test_the_memory_of_ranked_groups_depends_on_their_results(name, first):
     assert run_case(case, memory_bytes=120_000, allow_disk_use=False) == [
         {"_id": g, "ids": [first + g, first + g + 100, first + g + 200]} for g in range(100)
     ]
-
-
-@pytest.mark.parametrize("limit", [1, 3, 17, 20, 21])
-def test_a_graph_search_fails_only_for_a_document_that_is_needed(limit):
-    documents = [{"_id": n, "x": int(n != 20)} for n in range(60)]
-    fields = {"connectFromField": "next", "connectToField": "_id", "as": "found"}
-    pipeline = [
-        {"$graphLookup": {"from": "o", "startWith": {"$divide": [1, "$x"]}, **fields}},
-        {"$match": {"found": {"$ne": []}}},
-        {"$limit": limit},
-    ]
-    one = case("limited", documents, pipeline, [], others={"o": [{"_id": 1}]})
-    if limit > 20:
-        with pytest.raises(MongoError, match="zero"):
-            run_case(one)
-    else:
-        assert run_case(one) == [each | {"found": [{"_id": 1}]} for each in documents[:limit]]

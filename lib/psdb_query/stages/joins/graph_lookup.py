@@ -12,7 +12,7 @@ from bson.int64 import Int64
 from psdb_base.documents import paths
 from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import MISSING, Document
-from psdb_base.errors import MongoError, is_interruption
+from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.accumulators.keys import key_of
 from psdb_query.context import Env
@@ -81,23 +81,20 @@ class GraphLookupStage(Stage):
             # Without `_id`, a document that two lookups return would be visited twice.
             foreign = run.ports.foreign(self.database, self.collection)
         graph = _Graph(self, run, foreign)
-        yielded = 0  # the batches double in size, because a later `$limit` may need few searches
         async for batch in source:
             result: Batch = []
             start = size = 0
             for end, (doc, env) in enumerate(zip(batch, envs(batch, run.env), strict=True), 1):
                 await run.ports.yield_point(1)
-                try:
-                    found, found_size = await graph.search(doc, env)
-                except MongoError as error:
-                    if result and not is_interruption(error):  # see `Transform.run`
-                        yield _with_metadata(result, batch, start)
-                    raise
+                found, found_size = await graph.search(doc, env)
                 result.append(set_at(doc, self.as_parts, found))
                 size += found_size
-                if size >= BATCH_BYTES or end == len(batch) or len(result) > yielded:
-                    yielded += len(result)
-                    yield _with_metadata(result, batch, start)
+                if size >= BATCH_BYTES or end == len(batch):
+                    yield (
+                        MetaBatch(result, batch.meta[start:end])
+                        if type(batch) is MetaBatch
+                        else result
+                    )
                     result, start, size = [], end, 0
 
     def modified(self) -> ModifiedPaths:
@@ -105,13 +102,6 @@ class GraphLookupStage(Stage):
 
     def serialize(self) -> Document:
         return {"$graphLookup": self.spec}
-
-
-def _with_metadata(result: Batch, batch: Batch, start: int) -> Batch:
-    """Give results the metadata of the documents that they came from."""
-    if type(batch) is MetaBatch:
-        return MetaBatch(result, batch.meta[start : start + len(result)])
-    return result
 
 
 class _Graph:
