@@ -19,10 +19,10 @@ WEIGHTS: Final = {
     "pages": 4,
     "records": 4,
     "search": 4,
-    "shapes": 2,
+    "shapes": 4,
     "statements": 1,
 }
-"""The cost of a miss: 4 for a file read, 2 for a scan or a polygon, and 1 for cheaper work."""
+"""The cost of a miss: 4 for a file read or a polygon, 2 for a scan, and 1 for cheaper work."""
 _CACHES_SHARE_MIN: Final = 16
 """The caches get this fraction of the budget even if memory that cannot be evicted exceeds it."""
 _STEP_DIVISOR: Final = 64
