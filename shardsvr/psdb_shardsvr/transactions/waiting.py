@@ -7,6 +7,7 @@ coordinator decides without involving the waiters.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable
 
 from psdb_base.identifiers.session_id import SessionId
 from psdb_server.dispatch.command import Request
@@ -42,10 +43,15 @@ async def check_out_session(
 
 
 async def wait_for(op: Operation, event: asyncio.Event) -> None:
-    """Wait as for a lock: within the time limit, and visibly to `currentOp`."""
+    """Wait as for a lock, and count the time against `wtimeout`."""
+    with waiting():
+        await wait_as_for_lock(op, event.wait())
+
+
+async def wait_as_for_lock(op: Operation, wait: Awaitable[object]) -> None:
+    """Wait within the operation's time limit, and visibly to `currentOp`."""
     op.waiting = True
     try:
-        with waiting():
-            await op.wait(event.wait())
+        await op.wait(wait)
     finally:
         op.waiting = False

@@ -138,6 +138,24 @@ def test_current_op_shows_a_wait_for_a_transaction(db, client, command, sign):
         assert reply.result()["ok"]
 
 
+@pytest.mark.parametrize("name", ["renameCollection", "convertToCapped"])
+def test_current_op_shows_that_a_copy_waits_for_a_transaction(db, client, name):
+    collection, other = db.c, f"{db.name}_other"
+    target, command = {
+        "renameCollection": (client.admin, {name: collection.full_name, "to": f"{other}.c"}),
+        "convertToCapped": (db, {name: "c", "size": 4096}),
+    }[name]
+    collection.insert_one({})
+    with ThreadPoolExecutor() as pool, client.start_session() as session:
+        with session.start_transaction():
+            collection.insert_one({}, session=session)
+            reply = pool.submit(target.command, command)
+            (row,) = wait_until(lambda: operations(client, waitingForLock=True), seconds=20)
+        assert name in row["command"]
+        assert reply.result()["ok"]
+    client.drop_database(other)
+
+
 def test_top_includes_queries_before_a_collection_exists(member_db, member_client):
     member_db.c.find_one()
     member_db.c.create_index("n")

@@ -13,6 +13,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.namespaces import RENAME_SUFFIX
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.transactions.waiting import wait_as_for_lock
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.target import WriteTarget
 from psdb_shardsvr.writes.writer import Writer
@@ -45,10 +46,10 @@ async def rename_by_copy(
     engine, ns = request.node.engine, source.ns
     names = [ns, f"{db}.{name}"]
     with engine.transactions.block_new_use(names):
-        await request.op.wait(engine.transactions.wait_until_unused(names))
+        await wait_as_for_lock(request.op, engine.transactions.wait_until_unused(names))
         # Two renames in opposite directions would deadlock if one waited while it held its source.
         while busy := _busy(source, engine.collection(db, name)):
-            await request.op.wait(busy.until_free())
+            await wait_as_for_lock(request.op, busy.until_free())
         if source.dropped or source.ns != ns:
             # The command starts again, and finds out whether another collection has the name.
             raise CollectionReplacedError(Code.NAMESPACE_NOT_FOUND, f"ns not found: {ns}")

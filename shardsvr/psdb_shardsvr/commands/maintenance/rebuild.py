@@ -22,6 +22,7 @@ from psdb_shardsvr.commands.ddl.indexes import describe_index
 from psdb_shardsvr.commands.diagnostics.stats import free_bytes
 from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.transactions.waiting import wait_as_for_lock
 from psdb_store.indexes.builds import refill_in_slices
 from psdb_store.maintenance import compact as rewrite
 from psdb_store.records.collection import Collection
@@ -131,7 +132,8 @@ async def convert_to_capped(request: Request[Member]) -> Reply:
         check_new_collection_name(request.db, f"tmpXXXXX.convertToCapped.{name}")
     names, transactions = [f"{request.db}.{name}"], member.engine.transactions
     with transactions.block_new_use(names):
-        await request.op.wait(transactions.wait_until_unused(names))  # the copy must have them
+        # The copy must include the writes of open transactions.
+        await wait_as_for_lock(request.op, transactions.wait_until_unused(names))
         source = await _source(request, name)
         with source.blocking_writes():
             await _replace_with_capped(request, source, options)
