@@ -160,7 +160,7 @@ def test_orphans_stay_hidden_when_the_mask_does_not_fit(cluster, monkeypatch):
     assert mask.size_bytes
     with monkeypatch.context() as patch:
         patch.setattr(COLUMN_BUDGET, "admit", lambda *_: False)
-        mask.evict(None, 0)
+        mask.evict(COLUMN_BUDGET.scans + 1)
         check()
         assert not mask.size_bytes
     check()
