@@ -7,7 +7,7 @@ sleep to `api/promises.js`. An async function awaits such a call instead:
 
     function f(a) {… sleep(a) …}    function f(a) {return __shell.resumable(function* (a) {
                                       … (yield __shell.callOf(sleep)(a)) …}.call(this, a))}
-    async () => f(5)                async () => (__shell.defers(f)(5) ? await SLEPT : SLEPT)
+    async () => f(5)                async () => (__shell.defers(f)(5) ? (await SLEPT)[0] : SLEPT)
 
 A function may sleep if it calls `sleep`, or the name of another such function. A name is only a
 hint, because the callee is examined when it is called. A call that is missed here blocks.
@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from psdb.shell.tokens import DATA, END, NAME, Token, arrow_end, chain_end, token_trees
@@ -24,10 +25,11 @@ from psdb.shell.tokens import DATA, END, NAME, Token, arrow_end, chain_end, toke
 _SLEEPERS: Final = {"sleep"}
 """The names of the functions that may sleep. Like the functions, they outlive their program."""
 _CALLED: Final = re.compile(r"(?<![\w$#])([\w$#]+)\s*\(")
-_NEEDS_OWN_FRAME: Final = re.compile(r"\b(?:arguments|new\s*\.|super|use strict|yield)\b")
+_OWN_FRAME: Final = re.compile(r"""(?:arguments|super|yield)\b|new\s*\.|["']use strict["']""")
+"""What would change its meaning if the body of a function became a generator."""
 _STATEMENTS: Final = ("await", "catch", "for", "if", "switch", "while", "with")
 _OPENINGS: Final = {"await": "__shell.defers", "yield": "yield __shell.callOf"}
-_CLOSINGS: Final = {"await": " ? await __shell.slept() : __shell.slept())", "yield": ")"}
+_CLOSINGS: Final = {"await": " ? (await __shell.slept())[0] : __shell.slept())", "yield": ")"}
 
 
 class Insertion(NamedTuple):
@@ -68,7 +70,7 @@ def insertions(code: str) -> list[Insertion]:
 
 def _data_at(code: str, start: int) -> re.Match[str] | None:
     data = DATA.match(code, start)
-    return None if data and _may_sleep(data[0]) else data
+    return None if data and (_may_sleep(data[0]) or _OWN_FRAME.search(data[0])) else data
 
 
 def _may_sleep(code: str) -> bool:
@@ -108,25 +110,20 @@ def _call(tokens: list[Token], at: int, keyword: str) -> Iterator[Insertion]:
 
 
 def _in_function(code: str, function: _Function) -> Iterator[Insertion]:
-    text = code[function.start : function.end]
-    if not _may_sleep(text):
+    if not _may_sleep(code[function.start : function.end]):
         return
     if "async" in function.modifiers:
         yield from _in_tokens(code, function.body, "await")
         return
     # A call in a default value would run between `callOf` and `resumable`.
     has_call = any(token.text == "(" for token in function.parameters)
-    if "*" in function.modifiers or has_call or _NEEDS_OWN_FRAME.search(text):
+    if "*" in function.modifiers or has_call or _needs_own_frame(code, function.body):
         yield from _in_tokens(code, function.body, "")
         return
     if function.name:
         _SLEEPERS.add(function.name)
     # The generator has the parameters too, because `var` may declare one again.
-    names = ", ".join(
-        token.text
-        for before, token in zip([END, *function.parameters], function.parameters, strict=False)
-        if before.text in ("", ",", "...") and NAME.match(token.text)
-    )
+    names = ", ".join(_bound_names(code, function.parameters))
     opening = f"return __shell.resumable(function* ({names}) {{"
     closing = f"}}.call(this, {names}))/*resumable*/"
     if not function.has_braces:
@@ -134,6 +131,27 @@ def _in_function(code: str, function: _Function) -> Iterator[Insertion]:
     yield Insertion(function.start, opening, -1)
     yield from _in_tokens(code, function.body, "yield")
     yield Insertion(function.end, closing, 1)
+
+
+def _needs_own_frame(code: str, tokens: list[Token]) -> bool:
+    return any(
+        _OWN_FRAME.match(code, token.start) or _needs_own_frame(code, token.children)
+        for token in tokens
+    )
+
+
+def _bound_names(code: str, pattern: list[Token]) -> Iterator[str]:
+    """Yield the variables that a list of parameters or a destructuring pattern declares."""
+    is_default = False
+    for token, following in pairwise([*pattern, END]):
+        is_default = token.text == "=" or (is_default and token.text != ",")
+        if is_default or following.text == ":":
+            continue
+        if token.text in ("[", "{"):  # it resembles data, and so may have no children
+            inner = code[token.start + 1 : token.end - 1]
+            yield from _bound_names(inner, token_trees(inner, opaque=DATA.match))
+        elif NAME.match(token.text):
+            yield token.text
 
 
 def _function_at(tokens: list[Token], at: int) -> _Function | None:

@@ -23,10 +23,12 @@ const { toString } = Function.prototype; // `async_functions.js` replaces it, to
 const timers = new Set();
 const rejections = [];
 const handled = new WeakSet();
-const suspensions = new WeakSet(); // the promises that stand for the results of suspended calls
+// The promises of suspended calls. Each wraps its result in an array, because that may be a promise.
+const suspensions = new WeakSet();
 let promiseCount = 0;
 let taskStart = TOP_LEVEL;
 let isInJob = false;
+let jobStart = 0; // when the current job's timer was due, before any sleep
 let blockedJobs = 0;
 let callerCanWait = false;
 let sleepResult;
@@ -75,8 +77,13 @@ function runJob(job = native.runJob) {
   }
 }
 
-const asJob = (callback) =>
-  isResumable(callback) ? (...parts) => callOrSuspend(callback, undefined, parts) : callback;
+function asJob(callback) {
+  if (!isResumable(callback)) return callback;
+  return (...parts) => {
+    const value = callOrSuspend(callback, undefined, parts);
+    return suspensions.has(value) ? value.then(([result]) => result) : value;
+  };
+}
 
 Promise.prototype.then = function (onResult, onError) {
   return watch(then.call(this, asJob(onResult), asJob(onError)));
@@ -108,7 +115,8 @@ Promise.resolve = function (value) {
 
 exports.queueMicrotask = (callback) => void Promise.resolve().then(() => asJob(callback)());
 
-// Run one job, or one timer that is due by the deadline, and return whether there was any.
+// Run one job or timer, and return whether there was any. Timers run until every job that starts by
+// the deadline has ended its sleeps, so that no later step of the script overtakes it.
 function step(deadline = Infinity, checksRejections = true) {
   if (runJob()) return true;
   try {
@@ -117,12 +125,11 @@ function step(deadline = Infinity, checksRejections = true) {
       if (rejection.number >= taskStart.promise) throw rejection.error;
       rejections.push(rejection);
     }
+    if (![...timers].some((one) => one.start <= deadline)) return false;
     const [timer] = [...timers].sort((a, b) => a.due - b.due);
-    // Outside a job, a function that sleeps is waited for, so that no later step overtakes it.
-    const isSleeping = !isInJob && [...timers].some((one) => one.isSleep);
-    if (!timer || (timer.due > deadline && !isSleeping)) return false;
     timers.delete(timer);
     sleepUntil(timer.due);
+    jobStart = timer.start;
     runJob(timer.run);
     return true;
   } catch (error) {
@@ -149,15 +156,19 @@ exports.sleep = (milliseconds) => {
   sleepUntil(deadline);
 };
 
+function wakeAfter(duration, wake) {
+  exports.setTimeout(wake, duration).start = jobStart;
+}
+
 function blockJob(duration) {
   const overlap = () => unsupported("overlapping calls of sleep in functions that it cannot suspend");
   if (blockedJobs === BLOCKED_JOBS_MAX) throw overlap();
   const depth = ++blockedJobs;
   let isAwake = false;
-  exports.setTimeout(() => {
+  wakeAfter(duration, () => {
     if (blockedJobs > depth) throw overlap();
     isAwake = true;
-  }, duration);
+  });
   try {
     while (!isAwake && step());
   } finally {
@@ -173,11 +184,13 @@ function suspension(promise) {
   return promise;
 }
 
+const wrapped = (value) => (suspensions.has(value) ? value : [value]);
+
 // Call a function for a caller that can wait, and return its result or a suspension.
 function callOrSuspend(callee, self, parts) {
   if (callee === exports.sleep) {
     const duration = Number(parts[0]) || 0;
-    return suspension(new Promise((wake) => (exports.setTimeout(wake, duration).isSleep = true)));
+    return suspension(new Promise((wake) => wakeAfter(duration, () => wake([]))));
   }
   callerCanWait = isResumable(callee);
   try {
@@ -200,8 +213,8 @@ exports.resumable = (body) => {
         [method, value] = ["throw", error];
       }
       if (suspensions.has(value)) {
-        const onResult = (result) => resume("next", result);
-        return suspension(value.then(onResult, (error) => resume("throw", error)));
+        const onResult = ([result]) => wrapped(resume("next", result));
+        return suspension(value.then(onResult, (error) => wrapped(resume("throw", error))));
       }
     }
     return next.value;
@@ -232,7 +245,8 @@ exports.settle = (value) => {
 };
 
 exports.setTimeout = (callback, delay = 0, ...parts) => {
-  const timer = { due: Date.now() + Number(delay), run: () => asJob(callback)(...parts) };
+  const due = Date.now() + (Number(delay) || 0);
+  const timer = { due, start: due, run: () => asJob(callback)(...parts) };
   timers.add(timer);
   return timer;
 };

@@ -20,6 +20,7 @@ function outer(ms) { return inner(ms) + 1 }
 function inner(ms) { sleep(ms); return ms }
 const brief = ms => sleep(ms)
 const clock = {unit: 1, pause(ms) { sleep(ms * this.unit) }}
+function polite(ms) { /* yield to others */ sleep(ms); return "no arguments" }
 function fails(ms) { sleep(ms); throw Error("late") }
 """
 STARTS = (
@@ -35,6 +36,7 @@ STARTS = (
 SLEEPS = (
     "sleep(ms)",
     "brief(ms)",
+    "polite(ms)",
     "clock.pause(ms)",
     "if (outer(ms) !== ms + 1) return",
     "try { fails(ms); return } catch {}",
@@ -95,6 +97,44 @@ def test_a_function_that_sleeps_is_otherwise_unchanged(ours, capsys):
     assert _logs(capsys.readouterr().out) == [
         [[3, 4, 1], 2, source, "Function", 3, "a => b => inner(a + b)", [2, 3], 2]
     ]
+
+
+@pytest.mark.parametrize(
+    ("function", "argument"),
+    [
+        ("function ({a}) { var a = a || 5; sleep(1); return a }", "{a: 3}"),
+        ("function ({b: [, a = 4], c = null}) { var a; sleep(1); return a }", "{b: [0, 3]}"),
+        ("function ({['k']: k, ...a} = {}) { var a; sleep(1); return a.n }", "{n: 3}"),
+        ("function () { sleep(1); return [arguments][0][0] }", "3"),
+        ("function () { sleep(1); return +`${arguments[0]}` }", "3"),
+    ],
+)
+def test_a_function_that_sleeps_receives_its_arguments(ours, capsys, function, argument):
+    ours.run(f"const f = {function}; print(JSON.stringify([f({argument})]))", as_file=True)
+    assert _logs(capsys.readouterr().out) == [[3]]
+
+
+@pytest.mark.parametrize("start", STARTS)
+def test_a_function_that_sleeps_can_return_a_promise(ours, capsys, start):
+    work = """Promise.allSettled([later(1).then(n => n + 1), later(0)])
+      .then(all => print(JSON.stringify(all.map(one => one.value ?? one.reason))))"""
+    source = f"""async function check(n) {{ if (!n) throw "zero"; return n }}
+    function later(n) {{ sleep(1); return check(n) }}
+    {start.replace("WORK", work)}"""
+    ours.run(source, as_file=True)
+    assert _logs(capsys.readouterr().out) == [[2, "zero"]]
+
+
+@pytest.mark.parametrize(
+    "again", ["sleep(40); setTimeout(poll)", "setTimeout(poll, 30); sleep(40)"]
+)
+def test_the_top_level_waits_only_for_sleepers_that_started_in_time(ours, capsys, again):
+    source = f"""let polls = 0, isDone = false, isCopied = false
+    function poll() {{ if (!isDone && ++polls < 200) {{ {again} }} }}
+    setTimeout(poll); setTimeout(poll, 20); setTimeout(() => {{ sleep(99); isCopied = true }})
+    sleep(50); isDone = true; print(JSON.stringify([polls < 200, isCopied]))"""
+    ours.run(source, as_file=True)
+    assert _logs(capsys.readouterr().out) == [[True, True]]
 
 
 def test_a_blocked_sleeper_is_not_overtaken(ours, capsys):
