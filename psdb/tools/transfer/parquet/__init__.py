@@ -19,5 +19,5 @@ else:
 
     def __getattr__(name: str) -> Any:
         if name in ("reader", "writer") and find_spec("pyarrow") is None:
-            raise TransferError("Parquet needs pyarrow; run `pip install 'psdb-server[parquet]'`")
+            raise TransferError("Parquet needs the package pyarrow in PSDB's Python environment")
         return submodule_loader(__name__)(name)
