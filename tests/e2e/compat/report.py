@@ -24,10 +24,6 @@ and writes this page. `ARGS=--help` lists its options. The tests can reach only 
 
 A test is *not eligible* if it requires another topology, server version or feature.
 `tests/e2e/compat/known_failures.txt` gives the reason for each failure.
-
-The transaction tests of the Node.js driver 6.20 and the Java driver 5.2.1 were run separately, and
-all passed: 200 and 205 tests on a three-member replica set, and 277 and 282 on two shards behind
-two routers.
 """
 
 

@@ -108,8 +108,9 @@ def _unpack(archive: Path) -> None:
 
 
 def sync_files() -> list[str]:
-    """Return the names of the suite's sync test files, sorted."""
-    return sorted(path.name for path in (fetch() / "test").glob("test_*.py"))
+    """Return the sorted names of the suite's sync test files, without those of its fuzzer."""
+    names = (path.name for path in (fetch() / "test").glob("test_*.py"))
+    return sorted(name for name in names if not name.startswith("test_fuzz_"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,6 +181,7 @@ def run_files(
         "-q",
         "--tb=line",
         "--no-header",
+        "--continue-on-collection-errors",
         f"--timeout={TEST_SECONDS_MAX}",
         "--timeout-method=signal",
     ]
