@@ -116,7 +116,7 @@ def _in_function(code: str, function: _Function) -> Iterator[Insertion]:
         yield from _in_tokens(code, function.body, "await")
         return
     # A call in a default value would run between `callOf` and `resumable`.
-    has_call = any(token.text == "(" for token in function.parameters)
+    has_call = any("(" in code[token.start : token.end] for token in function.parameters)
     if "*" in function.modifiers or has_call or _needs_own_frame(code, function.body):
         yield from _in_tokens(code, function.body, "")
         return
@@ -133,11 +133,14 @@ def _in_function(code: str, function: _Function) -> Iterator[Insertion]:
     yield Insertion(function.end, closing, 1)
 
 
-def _needs_own_frame(code: str, tokens: list[Token]) -> bool:
-    return any(
-        _OWN_FRAME.match(code, token.start) or _needs_own_frame(code, token.children)
-        for token in tokens
-    )
+def _needs_own_frame(code: str, siblings: list[Token]) -> bool:
+    tokens = [*siblings, END]
+    for at, token in enumerate(siblings):
+        before, after = tokens[at - 1].text, tokens[at + 1].text
+        is_property = before in (".", "?.") or (before in ("", ",") and after == ":")
+        if not is_property and _OWN_FRAME.match(code, token.start):
+            return True
+    return any(_needs_own_frame(code, token.children) for token in siblings)
 
 
 def _bound_names(code: str, pattern: list[Token]) -> Iterator[str]:

@@ -115,8 +115,8 @@ Promise.resolve = function (value) {
 
 exports.queueMicrotask = (callback) => void Promise.resolve().then(() => asJob(callback)());
 
-// Run one job or timer, and return whether there was any. Timers run until every job that starts by
-// the deadline has ended its sleeps, so that no later step of the script overtakes it.
+// Run one job or the next timer, and return whether there was any. No job starts after the deadline,
+// but one that has started may end its sleep, so that the script's next step does not overtake it.
 function step(deadline = Infinity, checksRejections = true) {
   if (runJob()) return true;
   try {
@@ -125,8 +125,8 @@ function step(deadline = Infinity, checksRejections = true) {
       if (rejection.number >= taskStart.promise) throw rejection.error;
       rejections.push(rejection);
     }
-    if (![...timers].some((one) => one.start <= deadline)) return false;
     const [timer] = [...timers].sort((a, b) => a.due - b.due);
+    if (!timer || timer.start > deadline) return false;
     timers.delete(timer);
     sleepUntil(timer.due);
     jobStart = timer.start;

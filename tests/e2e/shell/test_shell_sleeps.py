@@ -20,7 +20,7 @@ function outer(ms) { return inner(ms) + 1 }
 function inner(ms) { sleep(ms); return ms }
 const brief = ms => sleep(ms)
 const clock = {unit: 1, pause(ms) { sleep(ms * this.unit) }}
-function polite(ms) { /* yield to others */ sleep(ms); return "no arguments" }
+function polite(ms) { /* yield to others */ sleep(ms); return {yield: "no arguments"}.yield }
 function fails(ms) { sleep(ms); throw Error("late") }
 """
 STARTS = (
@@ -105,13 +105,16 @@ def test_a_function_that_sleeps_is_otherwise_unchanged(ours, capsys):
         ("function ({a}) { var a = a || 5; sleep(1); return a }", "{a: 3}"),
         ("function ({b: [, a = 4], c = null}) { var a; sleep(1); return a }", "{b: [0, 3]}"),
         ("function ({['k']: k, ...a} = {}) { var a; sleep(1); return a.n }", "{n: 3}"),
+        ("function ({a = outer(2)} = {}) { sleep(1); return +`${a}` }", ""),
+        ("function () { sleep(1); return (1 ? arguments : 0)[0] }", "3"),
         ("function () { sleep(1); return [arguments][0][0] }", "3"),
         ("function () { sleep(1); return +`${arguments[0]}` }", "3"),
     ],
 )
 def test_a_function_that_sleeps_receives_its_arguments(ours, capsys, function, argument):
-    ours.run(f"const f = {function}; print(JSON.stringify([f({argument})]))", as_file=True)
-    assert _logs(capsys.readouterr().out) == [[3]]
+    call = f"print(JSON.stringify([f({argument})]))"
+    ours.run(f"{PRELUDE}const f = {function}; {call}; setTimeout(() => {call})", as_file=True)
+    assert _logs(capsys.readouterr().out) == [[3], [3]]
 
 
 @pytest.mark.parametrize("start", STARTS)
@@ -128,13 +131,27 @@ def test_a_function_that_sleeps_can_return_a_promise(ours, capsys, start):
 @pytest.mark.parametrize(
     "again", ["sleep(40); setTimeout(poll)", "setTimeout(poll, 30); sleep(40)"]
 )
-def test_the_top_level_waits_only_for_sleepers_that_started_in_time(ours, capsys, again):
-    source = f"""let polls = 0, isDone = false, isCopied = false
+def test_the_top_level_continues_beside_callbacks_that_poll(ours, capsys, again):
+    source = f"""let polls = 0, isDone = false
     function poll() {{ if (!isDone && ++polls < 200) {{ {again} }} }}
-    setTimeout(poll); setTimeout(poll, 20); setTimeout(() => {{ sleep(99); isCopied = true }})
-    sleep(50); isDone = true; print(JSON.stringify([polls < 200, isCopied]))"""
+    setTimeout(poll); setTimeout(poll, 20)
+    sleep(50); isDone = true; print(JSON.stringify([polls < 200]))"""
     ours.run(source, as_file=True)
-    assert _logs(capsys.readouterr().out) == [[True, True]]
+    assert _logs(capsys.readouterr().out) == [[True]]
+
+
+@pytest.mark.parametrize(
+    ("sleep", "timer", "order"),
+    [(50, 1000, ["sleeper", "top", "timer"]), (1000, 500, ["top", "timer", "sleeper"])],
+)
+def test_the_top_level_waits_for_a_sleeper_but_not_for_a_later_timer(
+    ours, capsys, sleep, timer, order
+):
+    source = f"""const note = name => print(JSON.stringify([name]))
+    Promise.resolve().then(() => {{ sleep({sleep}); note("sleeper") }})
+    setTimeout(note, {timer}, "timer"); sleep(1); note("top")"""
+    ours.run(source, as_file=True)
+    assert _logs(capsys.readouterr().out) == [[name] for name in order]
 
 
 def test_a_blocked_sleeper_is_not_overtaken(ours, capsys):
