@@ -18,7 +18,7 @@ _INTRODUCTION: Final = f"""\
 # Driver test results
 
 `make compat` runs the synchronous tests in the source distribution of PyMongo {suite.VERSION}
-against PSDB {PSDB_VERSION} and MongoDB {mongodb.VERSION},
+against PSDB {PSDB_VERSION.removesuffix(".dev0")} and MongoDB {mongodb.VERSION},
 with the same topology and `enableTestCommands`,
 and writes this page. `ARGS=--help` lists its options. The tests can reach only the local host.
 
