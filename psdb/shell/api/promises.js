@@ -6,7 +6,8 @@
 //
 // A job, such as a callback or the rest of an async function, is suspended while it sleeps, if
 // `sleeps.py` has edited each function on its stack. Otherwise its `sleep` blocks, and runs the other
-// jobs on top of it. If it must wake while one of those blocks too, the script is refused.
+// jobs on top of it. If it must wake while one of those blocks too, the script is refused. The top
+// level cannot continue meanwhile, so the timers that it has set wait for it.
 //
 // The binding of QuickJS does not report unhandled rejections. The shell therefore watches each
 // promise from its creation: by the constructor, by `then`, by an async generator, or by the call
@@ -30,6 +31,7 @@ let taskStart = TOP_LEVEL;
 let isInJob = false;
 let jobStart = 0; // when the current job's timer was due, before any sleep
 let blockedJobs = 0;
+let topLevelDue = Infinity;
 let callerCanWait = false;
 let sleepResult;
 
@@ -125,7 +127,8 @@ function step(deadline = Infinity, checksRejections = true) {
       if (rejection.number >= taskStart.promise) throw rejection.error;
       rejections.push(rejection);
     }
-    const [timer] = [...timers].sort((a, b) => a.due - b.due);
+    const mayRun = (one) => !blockedJobs || one.isOfJob || one.due <= topLevelDue;
+    const [timer] = [...timers].filter(mayRun).sort((a, b) => a.due - b.due);
     if (!timer || timer.start > deadline) return false;
     timers.delete(timer);
     sleepUntil(timer.due);
@@ -145,7 +148,13 @@ const sleepUntil = (time) => host.call("sleep", { milliseconds: time - Date.now(
 function catchUp(deadline) {
   const checksRejections = deadline !== undefined || taskStart === TOP_LEVEL;
   deadline ??= Date.now();
-  while (!isInJob && step(deadline, checksRejections));
+  if (isInJob) return;
+  topLevelDue = deadline;
+  try {
+    while (step(deadline, checksRejections));
+  } finally {
+    topLevelDue = Infinity;
+  }
 }
 
 exports.sleep = (milliseconds) => {
@@ -246,7 +255,7 @@ exports.settle = (value) => {
 
 exports.setTimeout = (callback, delay = 0, ...parts) => {
   const due = Date.now() + (Number(delay) || 0);
-  const timer = { due, start: due, run: () => asJob(callback)(...parts) };
+  const timer = { due, start: due, isOfJob: isInJob, run: () => asJob(callback)(...parts) };
   timers.add(timer);
   return timer;
 };

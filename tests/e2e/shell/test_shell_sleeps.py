@@ -154,6 +154,16 @@ def test_the_top_level_waits_for_a_sleeper_but_not_for_a_later_timer(
     assert _logs(capsys.readouterr().out) == [[name] for name in order]
 
 
+def test_beside_a_blocked_sleeper_each_timer_keeps_its_place_for_its_owner(ours, capsys):
+    source = """const note = name => print(JSON.stringify([name]))
+    Promise.resolve().then(() => {
+      setTimeout(note, 600, "its timer"); [900].forEach(sleep); note("sleeper")
+    })
+    setTimeout(note, 500, "timer"); sleep(1); note("top")"""
+    ours.run(source, as_file=True)
+    assert _logs(capsys.readouterr().out) == [["its timer"], ["sleeper"], ["top"], ["timer"]]
+
+
 def test_a_blocked_sleeper_is_not_overtaken(ours, capsys):
     start = "Promise.resolve().then(() => { [MS].forEach(sleep); print('[MS]') })"
     ours.run(f"{start.replace('MS', '200')}\n{start.replace('MS', '1')}", as_file=True)
