@@ -7,7 +7,7 @@
 // A job, such as a callback or the rest of an async function, is suspended while it sleeps, if
 // `sleeps.py` has edited each function on its stack. Otherwise its `sleep` blocks, and runs the other
 // jobs on top of it. If it must wake while one of those blocks too, the script is refused. The top
-// level cannot continue meanwhile, so the timers that it has set wait for it.
+// level cannot continue meanwhile, so the jobs that would start after it wait for it.
 //
 // The binding of QuickJS does not report unhandled rejections. The shell therefore watches each
 // promise from its creation: by the constructor, by `then`, by an async generator, or by the call
@@ -127,7 +127,7 @@ function step(deadline = Infinity, checksRejections = true) {
       if (rejection.number >= taskStart.promise) throw rejection.error;
       rejections.push(rejection);
     }
-    const mayRun = (one) => !blockedJobs || one.isOfJob || one.due <= topLevelDue;
+    const mayRun = (one) => !blockedJobs || one.start <= topLevelDue;
     const [timer] = [...timers].filter(mayRun).sort((a, b) => a.due - b.due);
     if (!timer || timer.start > deadline) return false;
     timers.delete(timer);
@@ -255,7 +255,7 @@ exports.settle = (value) => {
 
 exports.setTimeout = (callback, delay = 0, ...parts) => {
   const due = Date.now() + (Number(delay) || 0);
-  const timer = { due, start: due, isOfJob: isInJob, run: () => asJob(callback)(...parts) };
+  const timer = { due, start: due, run: () => asJob(callback)(...parts) };
   timers.add(timer);
   return timer;
 };

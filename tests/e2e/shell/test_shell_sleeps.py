@@ -154,14 +154,14 @@ def test_the_top_level_waits_for_a_sleeper_but_not_for_a_later_timer(
     assert _logs(capsys.readouterr().out) == [[name] for name in order]
 
 
-def test_beside_a_blocked_sleeper_each_timer_keeps_its_place_for_its_owner(ours, capsys):
-    source = """const note = name => print(JSON.stringify([name]))
-    Promise.resolve().then(() => {
-      setTimeout(note, 600, "its timer"); [900].forEach(sleep); note("sleeper")
-    })
-    setTimeout(note, 500, "timer"); sleep(1); note("top")"""
+@pytest.mark.parametrize("sleep", ["sleep(900)", "[900].forEach(sleep)"])
+@pytest.mark.parametrize(("of_job", "of_top_level"), [(400, 700), (700, 400)])
+def test_timers_follow_the_top_level_in_their_order(ours, capsys, sleep, of_job, of_top_level):
+    source = f"""const note = name => print(JSON.stringify([name]))
+    Promise.resolve().then(() => {{ setTimeout(note, {of_job}, {of_job}); {sleep} }})
+    setTimeout(note, {of_top_level}, {of_top_level}); sleep(1); note("top")"""
     ours.run(source, as_file=True)
-    assert _logs(capsys.readouterr().out) == [["its timer"], ["sleeper"], ["top"], ["timer"]]
+    assert _logs(capsys.readouterr().out) == [["top"], [400], [700]]
 
 
 def test_a_blocked_sleeper_is_not_overtaken(ours, capsys):
