@@ -39,10 +39,10 @@ def _mean_ratios() -> dict[str, float]:
         "bulk loads": geometric_mean(read("documents")["figures"]["Load"].values()),
         "first queries of a time series": geometric_mean(series["First"].values()),
         **{title.lower(): features[name]["mean"] for name, title in FEATURES.items()},
-        "imports": of_jobs("Import JSON", "Import CSV", "Merge CSV"),
-        "exports": of_jobs("Export JSON", "Export CSV"),
-        "backups": of_jobs("Back up"),
-        "restores": of_jobs("Restore"),
+        "large imports": of_jobs("Import JSON", "Import CSV", "Merge CSV"),
+        "large exports": of_jobs("Export JSON", "Export CSV"),
+        "large backups": of_jobs("Back up"),
+        "large restores": of_jobs("Restore"),
     }
 
 
