@@ -16,6 +16,7 @@ from support.backup_kit import good
 from support.backup_kit import psdb as tool
 from support.slices import long
 from support.undo_kit import deployed, insert_exactly, move, spread, stored
+from support.waiting import wait_until
 
 ODD = (
     {"_id": 1, "empty": Timestamp(0, 0), "long": Int64(1), "nan": float("nan"), "zero": -0.0},
@@ -436,6 +437,8 @@ def test_the_same_command_finishes_an_interrupted_undo(
 def test_the_preview_changes_nothing_and_times_serve_as_names(site, db):
     db.o.insert_many({"_id": n, "text": "\x1b[2J\x9b"} for n in range(9))
     db.o.update_one({}, {"$set": {"v": 1}})
+    later = datetime.now(UTC) + timedelta(milliseconds=2)
+    wait_until(lambda: datetime.now(UTC) > later, "the delete gets a wall time of its own")
     db.o.delete_many({})
     assert [row[2:4] for row in site.rows(db)] == [["delete", "9"]]
     assert [row[2] for row in site.rows(db, "--minDocuments", "1")] == ["update", "delete"]
