@@ -91,6 +91,7 @@ def drop_database(page: Page, error: str = "") -> None:
     page.confirm(error=error)
 
 
+@pytest.mark.timeout(400)
 def test_a_days_work(page: Page, root: tuple[MongoClient, Dashboard]) -> None:
     client, dashboard = root
     page, db = Page(page.browser, dashboard), client.work
