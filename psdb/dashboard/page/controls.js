@@ -95,7 +95,9 @@ export function openDialog({title, content, action, danger = false, submit, prev
       event.preventDefault();
       attempt(async (values) => {
         if (!isArmed && await showPreview(values)) return;
-        if (await submit(values) !== false) dialog.close();
+        if (await submit(values) === false) return;
+        dialog.close();
+        dialog.remove(); // it may have been suspended meanwhile, and must not offer the change again
       });
     },
   }, h("h2", {}, title), previewsAtOnce ? [previewed, content] : [content, previewed], message,
@@ -129,7 +131,8 @@ export function openDialog({title, content, action, danger = false, submit, prev
 export function suspendDialogs() {
   const dialogs = [...document.querySelectorAll("dialog[open]")];
   for (const dialog of dialogs) Object.assign(dialog, {hidden: true}).close();
-  return (restore) => dialogs.forEach((dialog) => (restore ? Object.assign(dialog, {hidden: false}).showModal() : dialog.remove()));
+  return (restore) => dialogs.filter((dialog) => dialog.isConnected)
+    .forEach((dialog) => (restore ? Object.assign(dialog, {hidden: false}).showModal() : dialog.remove()));
 }
 
 /** Returns a notice for everything else that an edit call would affect. */

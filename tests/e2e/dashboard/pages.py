@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import base64
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -20,6 +22,16 @@ const dataTransfer = await page.evaluateHandle(([name, content]) => {
 }, value);
 await page.dispatchEvent('.data', 'dragover', {dataTransfer});
 await page.dispatchEvent('.data', 'drop', {dataTransfer});
+"""
+_HOLD_REPLY = """
+const [held, released] = [Promise.withResolvers(), Promise.withResolvers()];
+page.heldReply = {held: held.promise, release: released.resolve};
+await page.route(value, async (route) => {
+  const response = await route.fetch();
+  held.resolve();
+  await released.promise;
+  await route.fulfill({response});
+}, {times: 1});
 """
 _DOWNLOAD = """
 const started = page.waitForEvent('download');
@@ -122,6 +134,18 @@ class Page:
         self.fill("password", "secret")
         self.press("Log in")
         self.wait(".drop-hint")
+
+    @contextmanager
+    def holding_reply(self, call: str) -> Iterator[Callable[[], None]]:
+        """Delay the reply to the next such API call until the block ends.
+
+        Yields a function that waits until the server has answered the call.
+        """
+        self.browser.does(_HOLD_REPLY, f"{self.dashboard.url}api/{call}")
+        try:
+            yield lambda: self.browser.does("await page.heldReply.held")
+        finally:
+            self.browser.does("page.heldReply.release()")
 
     def log_out(self) -> None:
         self.press("Log out")

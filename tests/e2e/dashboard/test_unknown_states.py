@@ -240,3 +240,21 @@ def test_an_ended_session_gives_its_reason_and_keeps_an_edit(timed):
     assert ann.work.c.distinct("_id") == ["typed before"]
     ann.admin.command("dropUser", "ann")
     page.wait("#login .notice:has-text('dropped')")
+
+
+@pytest.mark.workload
+def test_a_change_that_succeeds_as_the_session_ends_is_not_offered_again(timed):
+    page, clock, ann = timed
+    page.log_in("ann")
+    page.open("c")
+    page.press("Insert")
+    page.fill("text", "{n: 1}")
+    with page.holding_reply("insert") as wait_for_change:
+        page.click("dialog [name=confirm]")
+        wait_for_change()
+        clock.now += LIFETIME_SECONDS + 1
+        page.wait("#login")
+    page.wait(".toast")
+    page.log_in("ann")
+    assert page.texts("dialog") == []
+    assert ann.work.c.count_documents({"n": 1}) == 1
