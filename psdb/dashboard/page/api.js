@@ -4,7 +4,10 @@ const TOKEN_KEY = "psdb-edit-token";
 
 export const UPLOAD_BYTES_MAX = 256 * 2 ** 20;
 
-/** `reason` says why a session has ended, if there was one. */
+/**
+ * `reason` says why a session has ended, if there was one. `isOutdated` means that the request
+ * overlapped a login, so that the refusal may be of the session that the login has replaced.
+ */
 export class LoginRequired extends Error {}
 export class TokenRequired extends Error {}
 class Unreachable extends Error {}
@@ -14,12 +17,25 @@ const UNREACHABLE = "The dashboard's server does not answer. Check that it is ru
 /** The current user, and whether they may edit data. */
 export const session = {mayEdit: false, user: undefined, source: ""};
 
+const logins = {started: 0, ended: 0};
+
+/** Runs `work`, which replaces the session, and outdates the refusals of concurrent requests. */
+export async function loggingIn(work) {
+  logins.started += 1;
+  try {
+    await work();
+  } finally {
+    logins.ended += 1;
+  }
+}
+
 // Unlike a cookie, local storage is not shared with other ports of the same host.
 export const storeEditToken = (token) => localStorage.setItem(TOKEN_KEY, token);
 
 /** Returns the response as `read` decodes it. An error response is thrown, with its fields. */
 async function post(path, body, contentType, signal, read = (response) => response.json()) {
   const headers = {"Content-Type": contentType, "X-Edit-Token": localStorage.getItem(TOKEN_KEY) || ""};
+  const earlierLogins = logins.ended;
   let response;
   let failure;
   try {
@@ -32,7 +48,8 @@ async function post(path, body, contentType, signal, read = (response) => respon
   }
   const {error, needsToken, ...fields} = failure;
   if (needsToken) throw new TokenRequired(error);
-  throw Object.assign(response.status === 401 ? new LoginRequired(error) : new Error(error), fields);
+  if (response.status === 401) throw Object.assign(new LoginRequired(error), fields, {isOutdated: logins.started > earlierLogins});
+  throw Object.assign(new Error(error), fields);
 }
 
 /** Calls the JSON API to read. */

@@ -1,7 +1,7 @@
 // Entry point of the page: routing, polling of the cluster state, and the login form.
 
 import {AccountsView} from "./admin/accounts.js";
-import {callApi, LoginRequired, session, storeEditToken, TokenRequired} from "./api.js";
+import {callApi, loggingIn, LoginRequired, session, storeEditToken, TokenRequired} from "./api.js";
 import {ClusterView} from "./cluster.js";
 import {suspendDialogs} from "./controls.js";
 import {DataView} from "./data.js";
@@ -10,6 +10,7 @@ import {summarize} from "./health.js";
 import {currentRoute} from "./routes.js";
 
 const POLL_TIMEOUT_MS = 12_000; // the server answers within ten seconds, even without news
+const RETRY_MS = 1000;
 
 const main = document.getElementById("main");
 const health = document.getElementById("health");
@@ -75,7 +76,7 @@ function route() {
 function failed(error) {
   // Logging out reloads the page, which would discard what the user has typed into the form.
   if (isLoggingOut) return;
-  if (error instanceof LoginRequired && !document.getElementById("login")) showLogin(error.reason);
+  if (error instanceof LoginRequired && !error.isOutdated && !document.getElementById("login")) showLogin(error.reason);
   if (error instanceof TokenRequired && !document.getElementById("private")) showPrivate();
 }
 
@@ -103,7 +104,7 @@ function showLogin(reason) {
     event.preventDefault();
     message.textContent = "";
     try {
-      await callApi("login", Object.fromEntries(new FormData(form)));
+      await loggingIn(() => callApi("login", Object.fromEntries(new FormData(form))));
       updateSession(await callApi("session"));
       cluster = new ClusterView();
       const isSame = previous.user === session.user && previous.source === session.source;
@@ -148,7 +149,7 @@ async function poll() {
     } catch (error) {
       if (error instanceof LoginRequired) {
         failed(error);
-        await new Promise((done) => { loggedIn = done; });
+        await (error.isOutdated ? pause(RETRY_MS) : new Promise((done) => { loggedIn = done; }));
         after = 0;
       } else {
         if (error instanceof TokenRequired) failed(error);
@@ -156,7 +157,7 @@ async function poll() {
           setHealth("bad", "Cannot reach the dashboard server");
           cluster.lose(error.message);
         }
-        await pause(1000);
+        await pause(RETRY_MS);
       }
     }
   }

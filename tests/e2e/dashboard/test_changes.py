@@ -337,7 +337,22 @@ def test_a_user_changes_their_own_password(accounts):
     page.press("Change my password")
     page.fill("password", "better")
     page.fill("repeated", "better")
-    page.confirm()
+    with page.holding_reply("updateUser"):
+        page.click("dialog [name=confirm]")
+        for _ in range(2):  # the page polls on, although the old session has ended
+            page.browser.does("await page.waitForResponse((reply) => reply.status() === 401)")
+    page.wait("body:not(:has(dialog)) .users")
     with MongoClient(*root.address, username="eve", password="better") as eve:
         assert roles_of(eve.admin, "eve") == ["own"]
     assert page.text("#account") == "eve@admin"
+
+
+@pytest.mark.workload
+def test_a_refusal_from_before_a_login_does_not_ask_for_another(accounts):
+    page, _ = accounts
+    with page.holding_reply("news") as wait_for_refusal:
+        page.visit(f"{page.dashboard.url}#/data")
+        wait_for_refusal()
+        page.log_in("root")
+    page.wait("#health:not(:empty)")
+    assert (page.text("#account"), page.texts("#login")) == ("root@admin", [])

@@ -1,6 +1,6 @@
 // The Users view: users and custom roles.
 
-import {applyChange, callApi, session} from "../api.js";
+import {applyChange, callApi, loggingIn, session} from "../api.js";
 import {codeField} from "../code_input.js";
 import {confirmDestruction, consequences, editButton, iconButton, ifConsequences, openDialog, toast} from "../controls.js";
 import {errorText, gapNotices, h, input, loading, replace, table, whenComplete} from "../dom.js";
@@ -114,9 +114,11 @@ function changePassword() {
     title: `Change the password of ${user}`, action: "Change password", content: [field("New password", "password"), field("Repeat it", "repeated")],
     submit: async ({password, repeated}) => {
       if (password !== repeated) throw new Error("The passwords differ.");
-      await applyChange("updateUser", {name: user, db: source, password});
-      toast("Changed your password.");
-      await callApi("login", {user, source, password}).catch(() => {}); // otherwise the login form follows
+      await loggingIn(async () => {
+        await applyChange("updateUser", {name: user, db: source, password});
+        toast("Changed your password.");
+        await callApi("login", {user, source, password}).catch(() => {}); // otherwise the login form follows
+      });
     },
   });
 }
