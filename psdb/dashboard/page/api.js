@@ -19,7 +19,7 @@ export const session = {mayEdit: false, user: undefined, source: ""};
 
 const logins = {started: 0, ended: 0};
 
-/** Runs `work`, which replaces the session, and outdates the refusals of concurrent requests. */
+/** Runs `work`, which replaces the session. Refusals of requests that overlap it are marked `isOutdated`. */
 export async function loggingIn(work) {
   logins.started += 1;
   try {

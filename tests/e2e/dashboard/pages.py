@@ -25,13 +25,13 @@ await page.dispatchEvent('.data', 'drop', {dataTransfer});
 """
 _HOLD_REPLY = """
 const [held, released] = [Promise.withResolvers(), Promise.withResolvers()];
-page.heldReply = {held: held.promise, release: released.resolve};
-await page.route(value, async (route) => {
-  const response = await route.fetch();
-  held.resolve();
+page.heldReply = {outcome: held.promise, release: released.resolve};
+setTimeout(held.resolve, 60000, 'not called').unref();
+await page.route(value, (route) => route.fetch().then(async (response) => {
+  held.resolve('held');
   await released.promise;
   await route.fulfill({response});
-}, {times: 1});
+}).catch((error) => errors.push(String(error))), {times: 1});
 """
 _DOWNLOAD = """
 const started = page.waitForEvent('download');
@@ -141,9 +141,13 @@ class Page:
 
         Yields a function that waits until the server has answered the call.
         """
+
+        def wait_for_answer() -> None:
+            assert self.browser.does("return page.heldReply.outcome") == "held"
+
         self.browser.does(_HOLD_REPLY, f"{self.dashboard.url}api/{call}")
         try:
-            yield lambda: self.browser.does("await page.heldReply.held")
+            yield wait_for_answer
         finally:
             self.browser.does("page.heldReply.release()")
 

@@ -354,5 +354,5 @@ def test_a_refusal_from_before_a_login_does_not_ask_for_another(accounts):
         page.visit(f"{page.dashboard.url}#/data")
         wait_for_refusal()
         page.log_in("root")
-    page.wait("#health:not(:empty)")
+    page.wait("#health.good")
     assert (page.text("#account"), page.texts("#login")) == ("root@admin", [])

@@ -254,7 +254,7 @@ def test_a_change_that_succeeds_as_the_session_ends_is_not_offered_again(timed):
         wait_for_change()
         clock.now += LIFETIME_SECONDS + 1
         page.wait("#login")
-    page.wait(".toast")
+    page.wait("body:not(:has(dialog))")
     page.log_in("ann")
     assert page.texts("dialog") == []
     assert ann.work.c.count_documents({"n": 1}) == 1
