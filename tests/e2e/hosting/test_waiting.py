@@ -52,10 +52,11 @@ with daemon.managed(parse(["up", "--fork", "--logpath", sys.argv[1]])) as report
 @with_and_without_progress
 def test_the_initialization_of_a_volume(tmp_path, monkeypatch, capsys, has_progress):
     program = f"""{WORK}
-signal.signal(signal.SIGTERM, lambda *_: sys.exit(work(sys.stdout, True)))
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 work(sys.stdout, {has_progress})
 print("PSDB is ready: mongodb://127.0.0.1:1", flush=True)
-time.sleep(60)
+signal.sigwait([signal.SIGTERM])
+work(sys.stdout, True)
 """
     start = subprocess.Popen
     monkeypatch.setattr(
