@@ -93,13 +93,13 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Budget())
     elif config.option.short:
         config.option.external = "omit"
-        config.pluginmanager.register(Budget(TEST_TOTAL_SECONDS_MAX, "workload", 5.0))
+        config.pluginmanager.register(Budget(TEST_TOTAL_SECONDS_MAX, "long", 5.0))
 
 
 def omitted_marks(config: pytest.Config) -> set[str]:
     if config.option.quick:
-        return {"external", "slow", "workload"}
-    return {"external", "workload"} if config.option.short else set()
+        return {"external", "long"}
+    return {"external", "long"} if config.option.short else set()
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -117,7 +117,7 @@ def mark_sweeps(items: list[pytest.Item]) -> None:
         if sweep := item.get_closest_marker("sweep"):
             test = item.nodeid.partition("[")[0]
             if item.callspec.id not in sweep.args if sweep.args else test in seen:
-                item.add_marker("workload")
+                item.add_marker("long")
             seen.add(test)
 
 
@@ -125,12 +125,12 @@ def mark_large_tables(items: list[pytest.Item]) -> None:
     """Mark the cases of each large table as workloads, except an evenly spaced sample."""
     tables = defaultdict(list)
     for item in items:
-        if not (item.get_closest_marker("long") or item.get_closest_marker("workload")):
+        if not (item.get_closest_marker("long") or item.get_closest_marker("long")):
             tables[item.nodeid.partition("[")[0]].append(item)
     for cases in tables.values():
         for number, item in enumerate(cases if len(cases) > WHOLE_TABLE_CASES_MAX else ()):
             if number % TABLE_STRIDE:
-                item.add_marker("workload")
+                item.add_marker("long")
 
 
 def is_selected(item: pytest.Item) -> bool:
@@ -141,7 +141,7 @@ def is_selected(item: pytest.Item) -> bool:
     if options.long_slice is not None:
         if is_long:
             return is_in_slice(item.nodeid, options.long_slice)
-        return item.get_closest_marker("workload") is not None and not is_external
+        return item.get_closest_marker("long") is not None and not is_external
     if options.external == ("omit" if is_external else "only"):
         return False
     if not omitted_marks(item.config).isdisjoint(mark.name for mark in item.iter_markers()):

@@ -34,7 +34,7 @@ def state(client: MongoClient[Any]) -> dict[str, Any]:
     }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_cluster_is_copied_while_it_is_written(tmp_path: Path) -> None:
     server = Server.up(tmp_path / "data")
     with server, MongoClient(server.uri) as client:
@@ -110,7 +110,7 @@ def test_corruption_and_wrong_directories_are_reported(tmp_path: Path, server: S
     assert file.name in said
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "flags",
     [

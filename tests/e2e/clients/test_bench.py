@@ -8,7 +8,7 @@ from types import ModuleType
 
 import pytest
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).resolve().parents[3]
 

@@ -28,7 +28,7 @@ from support.waiting import wait_until
 ROOT = Path(__file__).resolve().parents[3]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_errors_print_one_line(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("x")
@@ -95,7 +95,7 @@ def test_a_router_has_no_storage_flags() -> None:
         parse(["router", "--configdb", "h:1", "--cacheSizeMB", "5"])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_small_cache_serves_all_documents(tmp_path: Path) -> None:
     count = 12_000
     with Server.up(tmp_path / "d", "--cacheSizeMB", "1") as server:
@@ -132,7 +132,7 @@ def test_a_small_cache_serves_all_documents(tmp_path: Path) -> None:
         client.close()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_sigusr1_begins_a_new_log_file(tmp_path: Path) -> None:
     log = tmp_path / "server.log"
     process = subprocess.Popen(
@@ -165,7 +165,7 @@ def test_sigusr1_begins_a_new_log_file(tmp_path: Path) -> None:
         assert process.wait(20) == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("nohup", [False, True])
 def test_sighup_stops_the_server_unless_ignored(tmp_path: Path, nohup: bool) -> None:
     server = Server.up(tmp_path / "d", "--quiet")
@@ -183,7 +183,7 @@ def test_sighup_stops_the_server_unless_ignored(tmp_path: Path, nohup: bool) -> 
     assert "Connection accepted" not in server.log_text()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_full_log_pipe_does_not_block_the_server(tmp_path: Path) -> None:
     """Some test harnesses stop reading after the "PSDB is ready" line."""
     process = subprocess.Popen(
@@ -214,7 +214,7 @@ def test_a_full_log_pipe_does_not_block_the_server(tmp_path: Path) -> None:
     assert process.stdout.read().count("client metadata") < 200, "the pipe was never full"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_counting_decodes_nothing(server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.counting.c.drop()
@@ -232,7 +232,7 @@ def test_routers_auto_follows_the_core_count(monkeypatch, cores, routers):
     assert options.parse(["up", "--routers", "auto"]).routers == routers
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_sigusr1_rotates_the_logs_of_all_processes(tmp_path: Path) -> None:
     with Cluster(tmp_path / "d", "--replset", "rs0", "--replicas", "3") as server:
         server.process.send_signal(signal.SIGUSR1)

@@ -23,7 +23,6 @@ console.log(JSON.stringify(plans.map((plan) => ({ ...plan.serialize(), originalE
 pytestmark = [
     pytest.mark.external,
     pytest.mark.skipif(not PARSER.exists(), reason="the parser is missing: run tests/tools.sh"),
-    pytest.mark.slow,
 ]
 
 

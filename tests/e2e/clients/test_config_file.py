@@ -113,7 +113,7 @@ def test_settings_reach_child_processes(tmp_path: Path) -> None:
         assert "--slowms" in command_line(options, layout, process)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_server_runs_on_a_file(tmp_path: Path) -> None:
     storage = f"storage: {{dbPath: {tmp_path / 'data'}}}\n"
     path = written(tmp_path, storage + "operationProfiling: {slowOpThresholdMs: 33}")
@@ -190,7 +190,7 @@ def test_a_repeated_section_keeps_authorization_on(tmp_path: Path) -> None:
         assert code_of(lambda: client.test.c.insert_one({})) == 13
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("module", ["psdb.mongod", "psdb.container"])
 def test_the_launcher_and_the_image_refuse_a_repeated_option(tmp_path: Path, module: str) -> None:
     path = written(tmp_path, AUTHORIZED + "  authorization: disabled")

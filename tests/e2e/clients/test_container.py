@@ -91,7 +91,7 @@ def test_a_script_that_fails_ends_the_start(
     assert "nothing is not defined" in "".join(capfd.readouterr())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_bare_flags_go_to_psdb_and_other_programs_run_unchanged() -> None:
     program = [sys.executable, "-m", "psdb.container"]
     help_text = subprocess.run(

@@ -111,7 +111,7 @@ def test_members_with_the_same_initialization_form_a_set(
             assert_protected(servers[1])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.usefixtures("root_user")
 def test_an_initialized_volume_becomes_an_arbiter_and_starts_again(tmp_path, key):
     flags = ["--replSet", "rs0", "--keyFile", key]
@@ -130,7 +130,7 @@ def test_an_initialized_volume_becomes_an_arbiter_and_starts_again(tmp_path, key
             wait_until(lambda: primary.shop.c.update_one({}, {"$set": {"n": 1}}).matched_count)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_data_written_after_initialization_is_never_discarded(tmp_path: Path, key: str) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("MONGO_INITDB_ROOT_USERNAME", ROOT["username"])
@@ -196,7 +196,7 @@ def test_the_configuration_file_overrides_the_defaults(
     assert (options.command, options.bind_ip_all, options.dbpath, options.port) == expected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_set_of_processes_opens_with_the_command_that_its_refusal_names(tmp_path):
     with Cluster(tmp_path / "db", "--replset", "rs0") as cluster:
         cluster.client().shop.o.insert_one({"_id": 1})

@@ -22,7 +22,7 @@ def run(directory, *texts):
     run_all(paths, "mongodb://127.0.0.1:5", {**os.environ, "MONGO_INITDB_DATABASE": "test"})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(("first", "second", "printed"), [
     ("A='x\ny'; B=(1 2); f() { echo $A ${B[1]}; }", "f", "x y 2"),
     ("A=1; return 0; A=2", "echo $A; exit 0", "1"),
@@ -38,7 +38,7 @@ def test_scripts_share_one_shell(tmp_path, capfd, first, second, printed):
     assert (said.out.splitlines()[-1], said.err) == (printed, "")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text", ["exit 3", "exit 0", "exec true", "false; true", "false | true", "echo $UNSET"]
 )
@@ -47,7 +47,7 @@ def test_a_failure_ends_the_initialization(tmp_path, text):
         run(tmp_path, text, "true")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_script_may_empty_the_temporary_directory(tmp_path, monkeypatch):
     (temporary := tmp_path / "tmp").mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(temporary))
@@ -57,7 +57,7 @@ def test_a_script_may_empty_the_temporary_directory(tmp_path, monkeypatch):
         run(tmp_path, clean, "exit 0", "true")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_partly_initialized_data_is_refused_until_the_marker_is_deleted(tmp_path, capsys):
     (tmp_path / "1.sh").write_text("false")
     line = ["--dbpath", str(tmp_path / "db"), "--port", str(free_ports(1)[0])]
@@ -66,7 +66,7 @@ def test_partly_initialized_data_is_refused_until_the_marker_is_deleted(tmp_path
     assert main(line, tmp_path, lambda *_: None) == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_empty_credentials_open_no_data_that_was_protected(tmp_path, monkeypatch):
     (tmp_path / "1.sh").write_text("true")
 

@@ -15,7 +15,7 @@ from pymongo import MongoClient
 from support.servers import Server
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 LIMIT = 256
 

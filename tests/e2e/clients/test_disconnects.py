@@ -12,7 +12,7 @@ from support.certificates import Authority
 from support.servers import RawClient, Server
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 COUNT = 2000
 MARK = {"$set": {"done": True}}
 UPDATE = {"update": "c", "updates": [{"q": {}, "u": MARK, "multi": True}]}

@@ -10,7 +10,7 @@ from pymongo import MongoClient
 
 from support.servers import Server
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def test_a_database_is_dumped_and_restored_by_commands(server: Server) -> None:

@@ -67,7 +67,7 @@ def test_a_wrong_password(protected: Server, tmp_path: Path, command: str) -> No
     assert "Authentication failed; check --username, --password" in line
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_no_server(bound: socket.socket, tmp_path: Path) -> None:
     address = f"127.0.0.1:{bound.getsockname()[1]}"
     commands = command_lines(f"mongodb://{address}/", tmp_path)
@@ -79,7 +79,7 @@ def test_no_server(bound: socket.socket, tmp_path: Path) -> None:
         assert "psdb up" in line
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_verbose_adds_the_traceback(protected: Server, tmp_path: Path) -> None:
     done = run_psdb(*command_lines(protected.uri, tmp_path)["backup"], "--verbose")
     assert done.returncode == 1
@@ -105,7 +105,7 @@ def test_an_unexpected_error_has_no_traceback(
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("flag", ["--metricsPort", "--port"])
 def test_a_port_in_use_is_named(bound: socket.socket, tmp_path: Path, flag: str) -> None:
     bound.listen()

@@ -8,7 +8,7 @@ import pytest
 
 import psdb
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 VALUES = [1.5, math.nan, -math.nan, bson.DBRef("c", 1, note="x"), {"$date": "today"}]
 DOCUMENTS = [{"_id": n, "v": VALUES[n % 5], "group": n % 3, "z": -n} for n in range(12_000)]
 

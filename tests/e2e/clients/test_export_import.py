@@ -126,7 +126,7 @@ def test_modes(server: Server, things: Any) -> None:
     assert list(things.find()) == [{"_id": "only"}]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_extended_forms_are_read_wherever_they_begin(server: Server, things: Any) -> None:
     plain = json.dumps({"_id": 0, "text": "x" * 1_100_000})
     for form in ("$numberLong", "\\u0024numberLong"):
@@ -182,7 +182,7 @@ def test_nothing_is_dropped_before_the_input_is_checked(
     assert things.count_documents({}) == 9
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_oversized_document_fails_the_import(server: Server, things: Any) -> None:
     text = f'{{"_id": 10}}\n{{"a": "{"x" * 17_000_000}"}}\n{{"_id": 11}}'
     done = psdb(server, "import", "-c", "things", "--drop", stdin=text)
@@ -341,7 +341,7 @@ def test_ways_to_name_the_server(server: Server, things: Any) -> None:
     assert psdb(server, "export", "-c", "things", "--port", port).returncode == 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("tool", ["import", "export"])
 def test_driver_errors_are_one_line(server: Server, tool: str) -> None:
     (port,) = free_ports(1)

@@ -21,7 +21,7 @@ def member(role: str, name: str, directory: Path) -> Server:
     return Server([role, "--replSet", name, "--dbpath", str(directory / name)], directory / name)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_it_forms_a_cluster_and_can_be_repeated(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -41,7 +41,7 @@ def test_it_forms_a_cluster_and_can_be_repeated(
     assert [(row["_id"], row["host"]) for row in shards] == [("a", address)]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_timeout_reports_the_last_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -56,7 +56,7 @@ def shards_of(client):
     return [row["_id"] for row in client.admin.command("listShards")["shards"]]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_only_add_shard_brings_a_removed_shard_back(tmp_path):
     cluster = ByHand(tmp_path / "data")
     with cluster.running() as client:
@@ -78,7 +78,7 @@ def test_only_add_shard_brings_a_removed_shard_back(tmp_path):
         assert shards_of(client) == ["a", "b"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_existing_set_needs_only_a_majority(tmp_path):
     cluster = ByHand(tmp_path, members=3)
     with cluster.running() as client:
@@ -93,7 +93,7 @@ def test_an_existing_set_needs_only_a_majority(tmp_path):
         assert good_documents(client) == 100
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("lost", ["a", "config"])
 def test_a_lost_set_is_not_replaced_by_an_empty_one(tmp_path, lost):
     cluster = ByHand(tmp_path)
@@ -115,7 +115,7 @@ def test_a_lost_set_is_not_replaced_by_an_empty_one(tmp_path, lost):
         assert (code, "psdb restore" in said, "DNS" in said) == (1, True, False), said
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_shards_that_require_a_login_still_tell_of_lost_config_servers(tmp_path, is_lost):
     write_key(tmp_path / "key", os.urandom)
@@ -132,7 +132,7 @@ def test_shards_that_require_a_login_still_tell_of_lost_config_servers(tmp_path,
         assert (code, "config was not initiated" in said) == (is_lost, is_lost), said
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_removed_shard_is_recognized_by_the_name_of_its_set(tmp_path):
     cluster = ByHand(tmp_path)
     with cluster.running() as client:
@@ -145,7 +145,7 @@ def test_a_removed_shard_is_recognized_by_the_name_of_its_set(tmp_path):
         assert shards_of(client) == ["a"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_new_set_beside_a_protected_catalog_is_initiated_as_advised(tmp_path):
     write_key(tmp_path / "key", os.urandom)
     cluster = ByHand(tmp_path, flags=["--auth", f"--keyFile={tmp_path}/key"])
@@ -158,7 +158,7 @@ def test_a_new_set_beside_a_protected_catalog_is_initiated_as_advised(tmp_path):
         good("initiate", *config, *shard)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_key_file_secures_a_set_beside_other_users(tmp_path, monkeypatch, capsys):
     key, other = tmp_path / "key", tmp_path / "other"
     for path in (key, other):

@@ -17,7 +17,7 @@ from psdb_base import optional
 from support.errors import code_of
 from support.servers import ROOT
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def starting_with(code, directory):

@@ -13,7 +13,7 @@ from support.servers import ROOT, Server
 from support.slices import sample
 from support.sources import PACKAGES
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 APPLICATIONS = {
     "packages": ("router/__init__.py", "configsvr/__init__.py"),

@@ -10,7 +10,7 @@ from pymongo.errors import DuplicateKeyError, OperationFailure
 
 from e2e.cluster.up import Cluster, signal_process
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 COUNT = 24_000
 

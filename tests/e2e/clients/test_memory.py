@@ -51,7 +51,7 @@ def start(stack: ExitStack, kind: str, directory: Path) -> tuple[str, list[Probe
     return router.uri, [router, member]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "size"),
     [
@@ -130,7 +130,7 @@ def retaining_places(server: ProbedServer) -> set[str]:
     return found["kept"].keys() - BOUNDED.keys()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_dropped_namespaces_are_not_retained(tmp_path: Path) -> None:
     """No table, cache or list refers to a dropped database or collection."""
     with ExitStack() as stack:
@@ -181,7 +181,7 @@ def test_dropping_a_collection_releases_its_memory(fresh_server):
             time.sleep(0.1)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_fast_path_connections_do_not_leak(tmp_path):
     with ExitStack() as stack:
         uri, servers = start(stack, "up", tmp_path)
@@ -195,7 +195,7 @@ def test_fast_path_connections_do_not_leak(tmp_path):
         assert servers[0].garbage()["objects"] < 20
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_router_reads_little_ahead_for_a_cursor_that_is_left_open():
     with ShardedCluster() as cluster:
         client = cluster.client()

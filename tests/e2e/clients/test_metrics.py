@@ -41,7 +41,7 @@ def test_a_router(tmp_path: Path) -> None:
             urlopen(f"http://127.0.0.1:{port}/other", timeout=10)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_single_process_reports_the_findings_of_its_members(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     errors = 'mongodb_ss_health_errors{cl_role="mongos"}'
@@ -57,7 +57,7 @@ def test_a_single_process_reports_the_findings_of_its_members(tmp_path: Path) ->
         assert figures(port)[errors] == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_each_member_of_a_set_has_a_port(tmp_path: Path) -> None:
     port = consecutive_ports(2)
     flags = ("--replset", "rs0", "--replicas", "2", "--metricsPort", str(port))

@@ -54,7 +54,7 @@ def test_insert_and_find_one(db: Database) -> None:
     assert db.people.find_one({"_id": ObjectId()}) is None
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_insert_100_000_in_batches(db: Database) -> None:
     for start in range(0, 100_000, 10_000):
         db.many.insert_many({"_id": i, "v": i % 97} for i in range(start, start + 10_000))

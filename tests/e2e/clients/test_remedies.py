@@ -23,7 +23,7 @@ from support.servers import Server
 from support.shells import shell
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 ROOT = {"username": "root", "password": "secret"}
 
 

@@ -66,7 +66,7 @@ def create_user_code(cluster: Cluster, address: str) -> int | None:
     return 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("from_environment", [True, False])
 def test_psdb_up_closes_the_localhost_exception(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, from_environment: bool
@@ -105,7 +105,7 @@ def startup_warnings(uri: str, **login: str) -> str:
         return "".join(client.admin.command("getLog", "startupWarnings")["log"])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["shardsvr", "up"])
 def test_unenforced_users_are_reported(tmp_path: Path, command: str) -> None:
     flags = [command, "--dbpath", str(tmp_path / "data")]
@@ -134,7 +134,7 @@ def test_unenforced_users_are_reported(tmp_path: Path, command: str) -> None:
         assert json.loads(subprocess.check_output(command_line))["unprotected"] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_unenforced_users_are_reported_by_a_multi_process_cluster(tmp_path: Path) -> None:
     with Cluster(tmp_path / "data", "--routers", "2") as cluster:
         cluster.client().admin.command("createUser", "ada", pwd="p", roles=["root"])
@@ -164,7 +164,7 @@ def test_passwords_are_redacted_in_every_spelling(argument: str, redacted: str) 
     assert without_passwords([argument]) == [redacted]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_process_title_has_no_password(server: Server) -> None:
     with Dashboard(
         f"{server.uri}?tlsCertificateKeyFilePassword=hush", "-uada", "-phush", cold=True

@@ -146,7 +146,7 @@ def test_psdb_open_neither_writes_nor_obeys_a_mark(data, tmp_path):
     assert not list((tmp_path / "new").rglob(MARK))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["up", "shardsvr", "configsvr"])
 def test_a_directory_without_a_user_or_a_key_is_marked_only_on_request(tmp_path, command):
     path = tmp_path / "data"
@@ -158,7 +158,7 @@ def test_a_directory_without_a_user_or_a_key_is_marked_only_on_request(tmp_path,
         assert (path / MARK).exists()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("flags", TOPOLOGIES[1:])
 def test_several_processes_stay_secured(tmp_path, flags):
     with Cluster(tmp_path / "data", *flags, "--auth") as cluster:
@@ -173,7 +173,7 @@ def test_several_processes_stay_secured(tmp_path, flags):
             refusal(row["role"], "--dbpath", cluster.dbpath / row["name"])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_launcher_marks_only_on_request_and_cannot_waive_a_mark(tmp_path, key):
     path = tmp_path / "data"
     mongod = ["mongod", "--dbpath", str(path)]
@@ -193,7 +193,7 @@ def test_a_launcher_marks_only_on_request_and_cannot_waive_a_mark(tmp_path, key)
         assert (done.returncode, message in done.stderr) == (2, True)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("flags", TOPOLOGIES)
 def test_the_first_auth_on_existing_data_asks_for_an_administrator(tmp_path, flags):
     with Cluster(tmp_path / "data", *flags) as cluster:
@@ -225,7 +225,7 @@ def test_the_first_auth_on_existing_data_asks_for_an_administrator(tmp_path, fla
 # -- growth, repairs and new members ---------------------------------------------------------------
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_grown_cluster_is_secured(data):
     with Cluster(data, "--grow", "--replicas", "2") as cluster:
         assert_secured(cluster.uri)
@@ -233,7 +233,7 @@ def test_a_grown_cluster_is_secured(data):
             assert code_of(cluster.direct(address).shop.o.find_one) == 13
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_repaired_directory_is_secured(data):
     (data / "shard0/member.json").unlink()
     assert "the old files are in" in good("repair", "--dbpath", str(data))
@@ -242,7 +242,7 @@ def test_a_repaired_directory_is_secured(data):
     refusal("shardsvr", "--dbpath", data / "shard0")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_new_or_emptied_member_with_only_the_key_is_secured(tmp_path, key):
     with Replicas(tmp_path, 3, "--keyFile", key) as replicas:
         first, _, last = replicas.members
@@ -289,7 +289,7 @@ def test_the_restore_of_a_secured_directory_is_secured(data, tmp_path, source):
     refusal("shardsvr", "--dbpath", tmp_path / "new/shard0")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_restore_is_marked_if_the_backup_or_the_replayed_journal_is(tmp_path):
     path, backup = tmp_path / "data", str(tmp_path / "backup")
     with Server.up(path) as server:
@@ -302,7 +302,7 @@ def test_a_restore_is_marked_if_the_backup_or_the_replayed_journal_is(tmp_path):
         assert (tmp_path / name / MARK).exists() == bool(flags)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_backup_of_a_launcher_is_marked_although_its_directory_is_not(tmp_path):
     path, backup = tmp_path / "data", str(tmp_path / "backup")
     with Launched(["mongod", "--dbpath", str(path), "--auth"], path) as server:
@@ -314,7 +314,7 @@ def test_the_backup_of_a_launcher_is_marked_although_its_directory_is_not(tmp_pa
     refusal("shardsvr", "--dbpath", tmp_path / "new")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_printed_commands_start_a_restored_cluster_secured(tmp_path, key):
     original, backup = ByHand(tmp_path / "old", flags=("--keyFile", key)), str(tmp_path / "backup")
     with original.running():

@@ -13,7 +13,7 @@ from support.servers import Server
 ROOT = Path(__file__).resolve().parents[3]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_router_shard_and_config_server_as_processes(tmp_path: Path) -> None:
     config = Server(["configsvr", "--dbpath", str(tmp_path / "config")], tmp_path / "config")
     shards = [
@@ -87,7 +87,7 @@ def test_a_dbpath_in_use_is_refused(server: Server) -> None:
     assert "DBPathInUse" in done.stderr or "98" in done.stderr
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_restart_keeps_everything(tmp_path: Path) -> None:
     server = Server.up(tmp_path / "data")
     with server, MongoClient(server.uri) as client:

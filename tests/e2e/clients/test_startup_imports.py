@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 SITE = """
 import os, sys

@@ -30,7 +30,7 @@ def psdb_status(*arguments: str) -> subprocess.CompletedProcess[str]:
     return run_psdb("status", *arguments)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_default_cluster(server: Server) -> None:
     address = f"127.0.0.1:{server.port}"
     done = psdb_status(address, "--json")
@@ -49,7 +49,7 @@ def test_the_default_cluster(server: Server) -> None:
     assert "shard0" in shown
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_connection_string_is_accepted(server: Server) -> None:
     """The first server that responds is used."""
     uri = f"mongodb://127.0.0.1:1,127.0.0.1:{server.port}/shop?replicaSet=rs0"
@@ -116,7 +116,7 @@ def test_a_seed_list_from_dns(monkeypatch) -> None:
     assert found.uri == "mongodb+srv://db.example.test/?"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_unreachable_server() -> None:
     done = psdb_status("127.0.0.1:1")
     assert done.returncode == 1
@@ -200,7 +200,7 @@ db.longer       1      12"""
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_stale_heartbeat_is_no_lag_but_a_member_that_is_behind_has_one(tmp_path) -> None:
     with Cluster(tmp_path / "data", "--replset", "a", "--replicas", "2") as cluster:
         client = cluster.client(w=2)
@@ -266,7 +266,7 @@ def test_the_last_config_server_is_one_that_replaced_another(tmp_path) -> None:
         assert members() == expected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_shards_that_do_not_know_the_user_show_their_roles(tmp_path) -> None:
     with Cluster(tmp_path / "data", "--shards", "2", "--auth") as cluster:
         cluster.client().admin.command("createUser", "root", pwd="secret", roles=["root"])
@@ -275,7 +275,7 @@ def test_shards_that_do_not_know_the_user_show_their_roles(tmp_path) -> None:
         assert done.stdout.endswith("balancer on, nothing to do\n")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_monitoring_user_sees_what_the_balancer_has_to_do(tmp_path) -> None:
     with Cluster(tmp_path / "data", "--shards", "2", "--auth") as cluster:
         cluster.client().admin.command("createUser", "root", pwd="secret", roles=["root"])
@@ -291,7 +291,7 @@ def test_a_monitoring_user_sees_what_the_balancer_has_to_do(tmp_path) -> None:
         assert "d.c: some chunks are outside their zone" in psdb_status(uri).stdout
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_running_moves(tmp_path) -> None:
     flags = "--shards", "2", "--setParameter", "enableTestCommands=1"
     with Cluster(tmp_path / "data", *flags) as cluster, ThreadPoolExecutor() as pool:

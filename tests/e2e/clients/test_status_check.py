@@ -23,7 +23,7 @@ def test_the_default_cluster_passes(server):
     assert (code, text.splitlines()[-1]) == (0, "Every set can commit a write.")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_printed_command_recovers_a_set_that_lost_a_voter(tmp_path):
     with Replicas(tmp_path, 2) as replicas:
         code, text = check(replicas.hosts[0])
@@ -44,7 +44,7 @@ def test_the_printed_command_recovers_a_set_that_lost_a_voter(tmp_path):
         wait_until(lambda: check(replicas.hosts[0])[0] == 0, "the check passes")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_shards_that_lack_the_user_are_checked_through_the_router(tmp_path):
     login = ("--username", "root", "--password", "secret")
     with Cluster(tmp_path / "data", "--shards", "2", "--auth") as cluster:
@@ -61,7 +61,7 @@ def test_shards_that_lack_the_user_are_checked_through_the_router(tmp_path):
         assert (code, "the login is refused" in text) == (1, True)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_another_server_at_a_members_address_does_not_pass(tmp_path):
     with Replicas(tmp_path, 2) as replicas:
         replicas.initiate()

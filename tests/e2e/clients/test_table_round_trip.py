@@ -152,7 +152,7 @@ def test_an_unedited_export_changes_nothing(things, kind, documents, mode, escap
     assert (result.written, result.warnings) == (result.unchanged, [])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("kind", FORMATS)
 @PROPERTY
 @given(COLLECTIONS, st.data())

@@ -127,7 +127,6 @@ def primary_of(network: Network, *names: str) -> Service:
     return found
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.long
 @pytest.mark.changes_network
@@ -180,7 +179,6 @@ def test_a_cluster_of_services(network: Network, client: MongoClient[Any]) -> No
         network[name].wait_healthy()
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.long
 @pytest.mark.changes_network
@@ -203,7 +201,6 @@ def test_a_third_shard_joins(network: Network, client: MongoClient[Any]) -> None
     assert client.shop.third.count_documents({}) == 200
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(120)
 @pytest.mark.long
 @pytest.mark.changes_network

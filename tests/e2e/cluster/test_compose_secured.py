@@ -147,7 +147,6 @@ def assert_no_secret_shows(network):
     return key
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.long
 @pytest.mark.changes_network
@@ -189,7 +188,6 @@ def test_a_new_cluster_restarts_grows_and_is_restored(network, tmp_path):
     assert_closed(network)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.long
 @pytest.mark.changes_network

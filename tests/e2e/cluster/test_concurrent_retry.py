@@ -13,7 +13,7 @@ from psdb.testing import ShardedCluster
 from support.servers import RawClient
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def test_two_attempts_to_move_a_document_update_it_once():

@@ -8,7 +8,7 @@ from motor.motor_asyncio import AsyncIOMotorClient
 from psdb.testing import ShardedCluster
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_both_drivers_survive_the_loss_of_a_shards_primary():
     async def insert_with_motor(uri):
         client = AsyncIOMotorClient(uri)

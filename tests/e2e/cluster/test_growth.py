@@ -114,7 +114,7 @@ def described(client):
     }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_everything_stays(data, tmp_path):
     port = consecutive_ports(8)
     session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1)}
@@ -159,7 +159,7 @@ def test_everything_stays(data, tmp_path):
         assert len(cluster.pids()) == 6
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_grown_cluster_loses_no_write_with_its_primary(data):
     with Cluster(data, "--grow", "--shards", "2", "--replicas", "3", "--auth") as cluster:
         client, written, stop = cluster.client(**ROOT_USER), [], threading.Event()
@@ -218,7 +218,7 @@ def interruptions():
     return [case if case in usual else long(*case) for case in cases]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize(("count", "auth"), interruptions())
 def test_the_same_command_finishes_a_growth_that_was_killed(data, count, auth):
@@ -240,7 +240,7 @@ def test_the_same_command_finishes_a_growth_that_was_killed(data, count, auth):
             assert not auth or code_of(lambda: orders(cluster.client())) == 13
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("count", [2, long(1), long(5), long(FINISHED - 1)])
 def test_an_unfinished_growth_is_refused_by_all_but_psdb_up(data, count, tmp_path):
     kill_after(count, data, GROW)
@@ -263,7 +263,7 @@ def test_an_unfinished_growth_is_refused_by_all_but_psdb_up(data, count, tmp_pat
         assert orders(cluster.client()) == ORDERS
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_set_starts_whose_first_entry_reached_only_one_member(tmp_path):
     data, first = tmp_path / "data", consecutive_ports(2)
     Layout.plan(data, Shape("rs0", 2), first, int).write(os.urandom)
@@ -288,7 +288,6 @@ def test_a_set_starts_whose_first_entry_reached_only_one_member(tmp_path):
 # -- refusals --------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_without_the_flag_the_refusal_prints_the_command(data):
     code, message = refusal(data, "--shards", "2")
     (line,) = (line for line in message.splitlines() if line.startswith("  "))
@@ -296,7 +295,7 @@ def test_without_the_flag_the_refusal_prints_the_command(data):
     assert (code, shlex.split(line), "no way back" in message) == (2, words, True)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_refused_growth_changes_nothing(data, tmp_path):
     assert "needs a count above 1" in refusal(data, "--grow")[1]
     assert "single-process cluster" in refusal(data, "--grow", "--replset", "rs0")[1]
@@ -311,7 +310,7 @@ def test_a_refused_growth_changes_nothing(data, tmp_path):
     assert "psdb repair" in refusal(data, *GROW)[1]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_flags_that_keep_the_servers_apart_are_refused_before_the_growth(data, tmp_path):
     assert "add 127.0.0.1 to --bind_ip" in refusal(data, *GROW, "--bind_ip", "127.0.0.2")[1]
     authority = Authority.new(tmp_path)
@@ -328,13 +327,13 @@ def test_flags_that_keep_the_servers_apart_are_refused_before_the_growth(data, t
         assert orders(grown.client()) == ORDERS
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_directory_without_data_does_not_grow(tmp_path):
     done = run_psdb("up", "--dbpath", str(tmp_path / "mistyped"), "--port", "0", *GROW)
     assert (done.returncode, "has no data to grow" in done.stderr) == (2, True)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_growth_needs_room_for_the_copies(data):
     # A sparse file stands for data of which the disk cannot hold another copy.
     with (data / "shard0" / "large").open("wb") as file:
@@ -351,7 +350,7 @@ def test_growth_needs_room_for_the_copies(data):
     assert (data / "cluster.json").read_bytes() == layout
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("read_only", [False, True])
 def test_a_directory_in_use_does_not_grow(data, read_only):
     with psdb.open(data, read_only=read_only) as client:
@@ -361,7 +360,7 @@ def test_a_directory_in_use_does_not_grow(data, read_only):
     assert not (data / "cluster.json").exists()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_new_shard_does_not_take_the_name_of_an_external_one(data, tmp_path):
     far = Server(["shardsvr", "--dbpath", str(tmp_path / "far")], tmp_path / "far")
     with far, Server.up(data) as server, MongoClient(server.uri) as client:
@@ -369,7 +368,7 @@ def test_a_new_shard_does_not_take_the_name_of_an_external_one(data, tmp_path):
     assert "the name shard1 is that of 127.0.0.1" in refusal(data, *GROW)[1]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_grown_directory_keeps_its_shape(data):
     with Cluster(data, "--grow", "--replicas", "2"):
         assert "Unable to lock" in run_psdb("up", "--dbpath", str(data), *GROW).stderr

@@ -18,7 +18,7 @@ from support.mongodb import Launcher, find_mongod
 from support.replication_kit import free_ports
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 TIME = datetime.datetime(2026, 1, 1)
 ON_VIEWS = dict.fromkeys(("listIndexes", "collStats", "$collStats", "validate", "dataSize"), 166)

@@ -39,7 +39,7 @@ def work(db, taken, is_over):
             taken.append(job["_id"])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(2400)
 def test_each_job_finds_its_order(tmp_path):
     cluster, taken, is_over = ByHand(tmp_path, members=3), [], Event()

@@ -22,7 +22,7 @@ from psdb.cli import options
 from psdb.launch.key_file import write_key
 from support.replication_kit import free_ports
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 MANIFEST = ROOT / "examples/kubernetes/psdb.yaml"
 GUIDE = ROOT / "docs/guides/containers.md"

@@ -124,7 +124,7 @@ def load(members: Members) -> Iterator[Client]:
         assert wait_until(members.same_data, "equal data")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_writes_reach_all_members(members: Members) -> None:
     with MongoClient(members.uri) as client:
         collection = client.test.get_collection("c", write_concern=WriteConcern(w=3))
@@ -142,7 +142,7 @@ def test_writes_reach_all_members(members: Members) -> None:
             assert info.value.details["code"] == 10107
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_second_initiate_is_refused(members: Members) -> None:
     for server in members.servers:
         with members.direct(server) as client, pytest.raises(OperationFailure) as info:
@@ -150,7 +150,7 @@ def test_a_second_initiate_is_refused(members: Members) -> None:
         assert info.value.code == 23
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_restarted_member_catches_up_from_the_log(members: Members, load: Client) -> None:
     server = members.secondary()
     server.kill()
@@ -162,7 +162,7 @@ def test_a_restarted_member_catches_up_from_the_log(members: Members, load: Clie
     assert "napshot" not in server.log_text()[offset:]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_member_that_lost_its_data_resynchronizes(members: Members, load: Client) -> None:
     _fill(load)
     server = members.secondary()

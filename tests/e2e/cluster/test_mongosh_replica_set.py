@@ -20,7 +20,6 @@ pytestmark = [
     pytest.mark.skipif(
         not MONGOSH.exists(), reason="mongosh is not there: Node is missing, or run tests/tools.sh"
     ),
-    pytest.mark.slow,
 ]
 
 

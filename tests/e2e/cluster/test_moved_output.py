@@ -7,7 +7,7 @@ from psdb.testing import ShardedCluster
 from support.waiting import wait_until
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_map_reduce_through_a_router_that_has_missed_the_move():
     with ShardedCluster(routers=2) as cluster:
         client = cluster.client()

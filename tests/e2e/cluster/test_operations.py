@@ -11,7 +11,7 @@ from pymongo.errors import NotPrimaryError, OperationFailure, WTimeoutError
 from e2e.cluster.up import Cluster
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def digests(cluster: Cluster, database: str) -> list[dict[str, Any]]:

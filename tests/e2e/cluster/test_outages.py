@@ -14,7 +14,7 @@ from support.replication_kit import free_ports
 from support.servers import Launched, RawClient, Server
 from support.waiting import wait_until
 
-pytestmark = [pytest.mark.workload, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 SHORT_CACHE = ("--setParameter", "userCacheInvalidationIntervalSecs=2")
 OUTAGE_SECONDS = 5
 STREAM_ERROR = "stream", 133, "ResumableChangeStreamError"

@@ -73,7 +73,7 @@ def check_moves(client, *shards):
         assert list(client.shop.items.find().sort("_id")) == DOCUMENTS
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_printed_command_lets_the_cluster_grow(tmp_path):
     with ExitStack() as stack:
         shard, add = outside_shard(stack, tmp_path)
@@ -89,7 +89,7 @@ def test_the_printed_command_lets_the_cluster_grow(tmp_path):
         check_moves(client, "b", "shard1", "shard0")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_manual_steps_work_and_rule_out_a_later_growth(tmp_path):
     with ExitStack() as stack:
         _, add = outside_shard(stack, tmp_path)
@@ -103,7 +103,7 @@ def test_the_manual_steps_work_and_rule_out_a_later_growth(tmp_path):
     assert not (tmp_path / "db/cluster.json").exists()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("start", [start_by_hand, start_grown])
 def test_both_ways_recover_a_chunk_that_a_release_made_unreachable(tmp_path, start):
     with ExitStack() as stack:

@@ -16,7 +16,7 @@ from support.replication_kit import free_ports
 from support.servers import Server
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 TEXT = "x" * 100_000
 
 

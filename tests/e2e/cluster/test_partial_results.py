@@ -9,7 +9,7 @@ import pytest
 from e2e.cluster.up import Cluster
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_authenticated_user_reads_every_batch(tmp_path) -> None:
     with Cluster(tmp_path / "data", "--shards", "2", "--auth") as cluster:
         cluster.client().admin.command("createUser", "root", pwd="secret", roles=["root"])

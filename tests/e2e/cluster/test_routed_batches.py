@@ -13,7 +13,7 @@ from e2e.cluster.up import Cluster
 BATCHES = 40
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_parts_of_any_length_take_the_fast_path_and_can_be_retried(tmp_path):
     rng, count = random.Random(1), 0
     with (

@@ -38,7 +38,7 @@ def shard_names(client):
     return [row["_id"] for row in client.admin.command("listShards")["shards"]]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_running_cluster_with_authentication_gains_shards(tmp_path):
     dbpath, login = tmp_path / "data", {"username": "root", "password": "secret"}
     with Cluster(dbpath, "--shards", "2", "--auth") as cluster:
@@ -64,7 +64,7 @@ def test_a_running_cluster_with_authentication_gains_shards(tmp_path):
         assert not list(dbpath.glob("scale-*"))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_new_shard_avoids_a_port_that_is_in_use(tmp_path):
     with Cluster(tmp_path / "data", "--shards", "2"):
         pass
@@ -76,7 +76,7 @@ def test_a_new_shard_avoids_a_port_that_is_in_use(tmp_path):
             assert len(shard_names(cluster.client())) == 3
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_members_share_the_default_cache_and_a_replica_set_has_no_shards(tmp_path):
     def caches(cluster):
         replies = [
@@ -93,7 +93,7 @@ def test_members_share_the_default_cache_and_a_replica_set_has_no_shards(tmp_pat
         assert caches(cluster) == [512] * 3
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_other_directories_are_refused(tmp_path):
     assert "not a data directory" in refusal(tmp_path / "missing", 2)
     with Server.up(tmp_path / "data"):
@@ -114,7 +114,7 @@ def test_the_shares_of_a_sharded_cluster(monkeypatch, gigabytes, member):
     assert [cache_size.of_member(role, roles) for role in ("shardsvr", "configsvr")] == [member, 64]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_restart_does_not_add_a_removed_shard_back(tmp_path):
     with Cluster(tmp_path / "data", "--shards", "2") as cluster:
         admin = cluster.client().admin
@@ -123,7 +123,7 @@ def test_a_restart_does_not_add_a_removed_shard_back(tmp_path):
         assert shard_names(cluster.client()) == ["shard0"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_removed_shard_does_not_count(tmp_path):
     with Cluster(tmp_path / "data", "--shards", "2") as cluster:
         client = cluster.client()
@@ -133,7 +133,7 @@ def test_a_removed_shard_does_not_count(tmp_path):
             assert shard_names(client) == ["shard0", "shard2"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_bootstrap_of_an_existing_set_does_not_wait_for_a_hung_member(tmp_path):
     with Cluster(tmp_path / "data", "--replset", "rs0", "--replicas", "3") as cluster:
         layout = Layout.plan(tmp_path / "data", Shape("rs0", 3), 0, lambda: 0)

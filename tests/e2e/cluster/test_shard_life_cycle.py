@@ -42,7 +42,7 @@ def watch(stream, seen, is_over):
             seen.append(event["documentKey"]["_id"])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_no_write_or_event_is_lost_while_primaries_are_killed(tmp_path):
     (key := tmp_path / "key").write_text("aSharedTestKey")

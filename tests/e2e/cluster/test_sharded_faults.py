@@ -99,7 +99,6 @@ def assert_is_a_screen(text: str, members: list[str]) -> None:
     assert lines[-1].endswith(", nothing to do")
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(ROUNDS > 0, reason="the large runs are asked for")
 @pytest.mark.long
 def test_two_shards_under_kills(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from support.request_history import fast_path_uses, history
 from support.servers import RawClient
 from support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="it spreads")]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="it spreads")
 HELLO = {"hello": 1, "loadBalanced": True, "$db": "admin"}
 
 
@@ -51,7 +51,7 @@ def test_both_routers_serve_load_balanced_drivers(cluster):
     assert "serviceId" not in answer(cluster.routers[0], HELLO)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_cursors_and_transactions_of_many_threads(cluster):
     def work(who):
         rows = [{"_id": who * 10 + n, "who": who} for n in range(10)]
@@ -93,7 +93,7 @@ def test_a_lost_connection_releases_its_resources(cluster):
         assert client.lost.c.count_documents({}) == 5
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("flags", "said"),
     [
@@ -125,7 +125,7 @@ def test_incompatible_flags_are_rejected(cluster, tmp_path, flags, said):
     assert (done.returncode, said in done.stderr, list(tmp_path.iterdir())) == (2, True, [])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_fast_path_of_shards_gives_the_same_results(cluster):
     with MongoClient(*cluster.routers[0]) as client:
         before = fast_path_uses(client)
@@ -133,7 +133,7 @@ def test_the_fast_path_of_shards_gives_the_same_results(cluster):
         assert fast_path_uses(client) > before + 25
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_fast_path_follows_migrations_by_another_router(cluster):
     with MongoClient(*cluster.routers[0]) as client, MongoClient(*cluster.routers[1]) as other:
         other.admin.command("enableSharding", "moved", primaryShard="shard0")

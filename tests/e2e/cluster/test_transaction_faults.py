@@ -13,8 +13,7 @@ from e2e.cluster.up import Cluster
 ROUNDS = int(os.environ.get("PSDB_TRANSACTION_ROUNDS", "2"))
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(90 + 60 * ROUNDS)
 def test_transfers_are_atomic_and_no_error_reaches_the_client(tmp_path: Path) -> None:
     flags = ("--shards", "2", "--replicas", "3", "--configsvrs", "3", "--routers", "2")

@@ -10,7 +10,7 @@ from pymongo.errors import OperationFailure
 from psdb.testing import ShardedCluster
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_second_router_cannot_start_the_same_transaction():
     session_id = {"id": Binary.from_uuid(uuid4())}
 

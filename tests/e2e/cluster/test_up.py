@@ -39,7 +39,7 @@ def test_a_replica_set_of_one(tmp_path: Path) -> None:
         assert cluster.client().test.c.find_one() == {"_id": 1}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_restart_reports_that_it_keeps_the_ports(tmp_path: Path) -> None:
     flags = "--replset", "rs0", "--replicas", "1"
     with Cluster(tmp_path / "data", *flags) as cluster:
@@ -50,7 +50,7 @@ def test_a_restart_reports_that_it_keeps_the_ports(tmp_path: Path) -> None:
         assert f"applies only to new servers; the cluster keeps {port}" in cluster.errors()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_servers_started_without_fork(tmp_path: Path) -> None:
     """This is the mode on macOS, where a forked process is unsafe without exec."""
     cluster = Cluster(tmp_path / "data", "--replset", "solo")
@@ -68,7 +68,7 @@ def test_servers_started_without_fork(tmp_path: Path) -> None:
         assert " -P -m psdb shardsvr " in command_line(pid)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_status_of_a_replica_set(replica_set: Cluster) -> None:
     def all_are_in() -> bool:
         (found,) = status(replica_set)["sets"]
@@ -81,7 +81,7 @@ def test_status_of_a_replica_set(replica_set: Cluster) -> None:
     assert [member["address"] for member in found["members"]] == replica_set.addresses("rs0")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["ranged", pytest.param("hashed", marks=pytest.mark.soak)])
 def test_a_sharded_cluster_of_processes(tmp_path: Path, how: str) -> None:
     cluster = Cluster(
@@ -132,7 +132,7 @@ def test_a_sharded_cluster_of_processes(tmp_path: Path, how: str) -> None:
         wait_until(lambda: not any(map(runs, children)), "the children stop")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_member_that_cannot_start_stops_the_cluster(tmp_path: Path) -> None:
     done = subprocess.run(
         [
@@ -159,7 +159,7 @@ def test_a_member_that_cannot_start_stops_the_cluster(tmp_path: Path) -> None:
     assert "nonsense" in done.stderr
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_first_client_finds_all_shards(tmp_path: Path) -> None:
     """The client waits for the port, not for the line "PSDB is ready"."""
     cluster = Cluster(tmp_path / "data")
@@ -192,7 +192,7 @@ def is_open(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_restart_on_a_port_in_use_says_that_the_port_is_fixed(tmp_path: Path) -> None:
     with Cluster(tmp_path / "data", "--replset", "solo") as cluster:
         port = cluster.port

@@ -27,8 +27,6 @@ SAMPLE = (
 )
 SECONDS_MAX = 300
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def runs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, FileRun]:

@@ -17,7 +17,7 @@ from psdb.tools import topology
 from support.browser import Browser
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 ROWS = 1200
 JOIN = {"from": "split", "localField": "k", "foreignField": "a", "as": "m"}
 

@@ -10,7 +10,7 @@ from e2e.dashboard.dashboards import Dashboard
 from support.forking import run_psdb
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_zones_sizes_and_a_drain(browser, tmp_path):
     with Cluster(tmp_path / "data", "--shards", "2") as cluster:
         client = cluster.client()

@@ -54,7 +54,7 @@ BY_TYPE = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(max_examples=40, suppress_health_check=list(HealthCheck), deadline=None)
 @given(st.fixed_dictionaries(BY_TYPE))
 def test_the_displayed_form_of_each_type_gives_the_same_bytes(page, by_type):
@@ -91,7 +91,7 @@ def test_typed_text_is_stored_with_the_type_of_its_cell(page, db):
     assert "ISODate(" in page.text(".result .error")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_date_is_in_utc_whatever_the_zone_of_the_machine(server, db, monkeypatch):
     monkeypatch.setenv("TZ", "EST5EDT,M3.2.0,M11.1.0")
     where, typed = {"db": "work", "collection": "c"}, 'new Date("2025-10-27 14:30")'

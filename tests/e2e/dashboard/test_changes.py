@@ -76,7 +76,7 @@ def editor_of(page, dashboard):
     return page
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_deletion_that_fails_on_one_shard_counts_those_of_the_other(page, faulty):
     cluster, dashboard, db = faulty
     db.client.admin.command("shardCollection", "work.spread", key={"_id": "hashed"})
@@ -93,7 +93,7 @@ def test_a_deletion_that_fails_on_one_shard_counts_those_of_the_other(page, faul
     assert page.text("[name=confirm]") == "Preview"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_failed_import_says_how_many_documents_it_stored(page, faulty):
     page, db = editor_of(page, faulty[1]), faulty[2]
     page.open("c")
@@ -107,7 +107,7 @@ def test_a_failed_import_says_how_many_documents_it_stored(page, faulty):
     page.wait(".retry :invalid")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_failed_drop_of_a_bucket_names_the_collection_that_is_gone(faulty):
     _, dashboard, db = faulty
     GridFSBucket(db).upload_from_stream("a", b"a")
@@ -277,7 +277,7 @@ def roles_of(database, user):
     return [role["role"] for role in database.command("usersInfo", user)["users"][0]["roles"]]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_failed_edit_of_a_user_changes_nothing_or_says_what(secured):
     dashboard, root = secured
     root.work.command("createUser", "ann", pwd="old", roles=["read"])
@@ -294,7 +294,7 @@ def test_a_failed_edit_of_a_user_changes_nothing_or_says_what(secured):
         assert ("The password was changed. The rest was not done." in error) == (user == "local")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_administrator_is_warned_before_losing_that_role(accounts):
     page, root = accounts
     root.admin.command("createUser", "boss", pwd="secret", roles=["userAdminAnyDatabase"])
@@ -310,7 +310,7 @@ def test_an_administrator_is_warned_before_losing_that_role(accounts):
     assert roles_of(root.admin, "boss") == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_dropping_a_role_names_those_that_inherit_it(accounts):
     page, root = accounts
     root.shop.command("createRole", "base", privileges=[], roles=[])
@@ -326,7 +326,7 @@ def test_dropping_a_role_names_those_that_inherit_it(accounts):
     ]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_user_changes_their_own_password(accounts):
     page, root = accounts
     privilege = {"resource": {"db": "admin", "collection": ""}, "actions": ["changeOwnPassword"]}
@@ -347,7 +347,7 @@ def test_a_user_changes_their_own_password(accounts):
     assert page.text("#account") == "eve@admin"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_refusal_from_before_a_login_does_not_ask_for_another(accounts):
     page, _ = accounts
     with page.holding_reply("news") as wait_for_refusal:

@@ -117,7 +117,7 @@ def test_a_slow_scan_leads_to_its_index(page: Page, db: Database[Any], server: S
     assert page.texts(".suggestion") == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_click_survives_a_new_slow_operation(page: Page, db: Database[Any]) -> None:
     def run_slowly(name: str) -> None:
         db[name].insert_one({})
@@ -136,7 +136,7 @@ def test_a_click_survives_a_new_slow_operation(page: Page, db: Database[Any]) ->
     page.wait(".tabs [aria-current]:text-is('Plan')")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_slow_writes_show_their_filter_only(dashboard: Dashboard, db: Database[Any]) -> None:
     db.writes.insert_many({"n": 1} for _ in range(300))
     db.writes.update_many({"n": 1, "$where": SLOW}, {"$set": {"secret": "hush"}})

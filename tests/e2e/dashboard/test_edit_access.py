@@ -21,7 +21,7 @@ ROUTES = [*EDIT_CALLS, *(f"{name}?db=work&collection=c&bucket=fs&name=a" for nam
 BODY = json.dumps({**WHERE, "text": "{}", "keys": "{a: 1}"}).encode()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_allow_writes_does_not_replace_the_token(
     server: Server, dashboard: Dashboard, db: Database[Any]
 ) -> None:

@@ -73,7 +73,7 @@ def test_each_stage_shows_its_output(page: Page, db: Database[Any]) -> None:
     assert db.list_collection_names() == ["c"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_filter_takes_the_current_time(dashboard: Dashboard, db: Database[Any]) -> None:
     db.c.insert_one({"at": datetime(2001, 1, 1), "n": 300})
     dashboard.edit("insert", **WHERE, text="{at: new Date(), n: 5*60}")

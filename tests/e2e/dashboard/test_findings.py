@@ -36,7 +36,7 @@ def without_majority(tmp_path_factory):
             yield dashboard, replicas.hosts[1]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_state_has_the_cause_and_the_remedy(without_majority):
     dashboard, lost = without_majority
     first, second = dashboard.ask("news")["findings"]
@@ -44,7 +44,7 @@ def test_the_state_has_the_cause_and_the_remedy(without_majority):
     assert (second["kind"], second["member"]) == ("unreachable", lost)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_page_shows_them(browser, without_majority):
     dashboard, lost = without_majority
     browser.does("await page.goto(value)", dashboard.url)

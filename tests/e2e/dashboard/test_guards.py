@@ -84,7 +84,7 @@ def test_it_is_read_only_by_default(dashboard: Dashboard, server: Server) -> Non
         assert sorted(client.guards.list_collection_names()) == ["a", "b"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_cluster_with_users_requires_a_login(tmp_path: Path) -> None:
     with Server.up(tmp_path / "data", "--auth") as server, MongoClient(server.uri) as client:
         client.admin.command("createUser", "ann", pwd="secret", roles=["root"])
@@ -105,7 +105,7 @@ def test_a_cluster_with_users_requires_a_login(tmp_path: Path) -> None:
             assert dashboard.ask("databases") == "log in first"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_it_starts_and_stops_with_psdb_up(tmp_path: Path) -> None:
     with Server.up(tmp_path / "data", "--dashboard") as server:
         found = wait_until(

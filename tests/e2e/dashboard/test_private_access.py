@@ -41,7 +41,7 @@ def directory(tmp_path):
     return tmp_path / "data"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_directory_needs_the_token_or_else_only_a_login(directory):
     with Dashboard(f"--dbpath={directory}") as dashboard:
         assert_private(dashboard)
@@ -63,7 +63,7 @@ def test_the_page_asks_for_the_token(browser, directory):
         page.visit("about:blank")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("needs_certificate", [True, False])
 def test_a_client_certificate_is_lent_only_with_the_token(directory, tmp_path, needs_certificate):
     authority = Authority.new(tmp_path)
@@ -82,7 +82,7 @@ def test_a_client_certificate_is_lent_only_with_the_token(directory, tmp_path, n
             wait_until(lambda: "secret" in repr(dashboard.ask("documents", **WHERE)))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_nothing_changes_without_the_token(directory):
     with Server.up(directory) as server, MongoClient(server.uri) as client:
         client.admin.command("createUser", "ada", pwd="p", roles=[])

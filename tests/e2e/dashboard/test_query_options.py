@@ -9,7 +9,7 @@ import pytest
 from psdb.dashboard.data.plans import summarize
 from psdb.dashboard.monitoring.operation_rows import is_monitoring_query
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 TARGET = {"db": "work", "collection": "c"}
 CASELESS = {**TARGET, "filter": "{s: 'a'}", "collation": "{locale: 'en', strength: 2}"}
 

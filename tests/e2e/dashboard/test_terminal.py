@@ -14,7 +14,7 @@ from pymongo import MongoClient
 from support.replication_kit import free_ports
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_connections_do_not_scroll_the_addresses_away(tmp_path: Path) -> None:
     port, web_port = free_ports(2)
     ours, theirs = os.openpty()

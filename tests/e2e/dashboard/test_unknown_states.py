@@ -223,7 +223,7 @@ def timed(page, tmp_path):
             sessions.stop()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_ended_session_gives_its_reason_and_keeps_an_edit(timed):
     page, clock, ann = timed
     page.log_in("ann")
@@ -242,7 +242,7 @@ def test_an_ended_session_gives_its_reason_and_keeps_an_edit(timed):
     page.wait("#login .notice:has-text('dropped')")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_change_that_succeeds_as_the_session_ends_is_not_offered_again(timed):
     page, clock, ann = timed
     page.log_in("ann")

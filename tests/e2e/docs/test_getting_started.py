@@ -41,7 +41,7 @@ def serving(command, terminal):
             server.terminate()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(180)
 def test_the_tutorial(tmp_path):
     page = (ROOT / "docs/getting-started.md").read_text(encoding="utf-8")

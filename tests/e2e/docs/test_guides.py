@@ -31,7 +31,7 @@ def shell(script: str, directory: Path, port: int = 0) -> str:
     return done.stdout
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_pytest_examples_pass(tmp_path: Path) -> None:
     sections = {
         "README.md": "In tests",
@@ -53,7 +53,6 @@ def test_the_first_example_of_the_readme(server: Server, capsys: pytest.CaptureF
     assert "'item': 'lamp', 'price': 30}" in capsys.readouterr().out
 
 
-@pytest.mark.slow
 def test_the_readme_opens_a_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     (example,) = blocks("README.md", "python", "Without a server to run")
@@ -61,7 +60,6 @@ def test_the_readme_opens_a_directory(tmp_path: Path, monkeypatch: pytest.Monkey
     assert any(b"lamp" in path.read_bytes() for path in tmp_path.rglob("*.jsonl"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("page", "heading"), [("other-runners", "Python"), ("faults", "Inject a fault")]
 )
@@ -70,7 +68,6 @@ def test_the_python_examples_run(page: str, heading: str) -> None:
     exec(compile(example, page, "exec"), {})
 
 
-@pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.parametrize("heading", ["Search by vector", "Test for index lag"])
 def test_the_search_examples_run(heading: str) -> None:
@@ -94,7 +91,7 @@ def test_the_embedded_examples_run(tmp_path: Path, heading: str) -> None:
     shell("python -W error example.py", tmp_path)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_import_export_backup_and_restore(tmp_path: Path) -> None:
     (tmp_path / "sales.csv").write_text("item,price\nlamp,20\ndesk,90\n", encoding="utf-8")
     with Server.up(tmp_path / "psdb-data") as server:
@@ -109,7 +106,7 @@ def test_import_export_backup_and_restore(tmp_path: Path) -> None:
         assert client.shop.sales.distinct("item") == ["desk", "lamp"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.skipif(shutil.which("jq") is None, reason="jq is not installed")
 def test_documents_are_rescued_from_a_damaged_file(tmp_path: Path) -> None:
     with Server.up(tmp_path / "data") as server, MongoClient(server.uri) as client:
@@ -126,7 +123,6 @@ def test_documents_are_rescued_from_a_damaged_file(tmp_path: Path) -> None:
     assert rescued == [{"_id": 0}, {"_id": 1, "new": True}, *({"_id": n} for n in range(4, 10))]
 
 
-@pytest.mark.slow
 def test_the_full_text_example_runs(server: Server) -> None:
     (example,) = blocks("docs/reference/full-text-search.md", "pycon", "Example")
     with session() as names:

@@ -219,7 +219,7 @@ def test_links_resolve() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_site_builds_in_strict_mode(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "mkdocs", "build", "--strict", "--site-dir", str(tmp_path)]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)

@@ -80,8 +80,8 @@ def test_the_files(world: Server) -> None:
 ADMINISTRATION = ["Adding a shard", "Zones", "Jumbo chunks", "Removing a shard"]
 
 
-@pytest.mark.workload
-@pytest.mark.parametrize("more", [[], pytest.param(ADMINISTRATION, marks=pytest.mark.workload)])
+@pytest.mark.long
+@pytest.mark.parametrize("more", [[], pytest.param(ADMINISTRATION, marks=pytest.mark.long)])
 def test_the_cluster_of_processes(tmp_path: Path, more: list[str]) -> None:
     headings = ["Starting each server yourself", *more]
     commands = "".join(block for each in headings for block in blocks(SHARDING, "sh", each))

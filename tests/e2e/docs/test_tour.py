@@ -18,7 +18,7 @@ from support.sources import ROOT
 SCRIPT = ROOT / "examples/tour.py"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_the_tour(tmp_path):
     with subprocess.Popen(

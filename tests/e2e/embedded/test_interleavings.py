@@ -25,7 +25,7 @@ from support.recovery_kit import insert, snapshot
 from support.servers import Server
 from support.slices import sample
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 ROUNDS = 3
 
 

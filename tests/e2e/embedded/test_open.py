@@ -28,7 +28,6 @@ from support.errors import code_of
 from support.slices import size
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
 HOLDER = "import psdb, sys; c = psdb.open(*sys.argv[1:]); print(c.psdb_path, flush=True); input()"
 
 
@@ -56,7 +55,7 @@ def start_holder(*path: Path) -> tuple[subprocess.Popen[str], Path]:
     return holder, Path(holder.stdout.readline().strip())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_client_has_transactions_and_change_streams(client: EmbeddedClient) -> None:
     assert isinstance(client, MongoClient)
     items = client.streams.create_collection("items")
@@ -290,7 +289,7 @@ logging.warning("logged")
 """
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_server_outlives_exit_handlers_but_not_the_process(tmp_path: Path) -> None:
     command = [sys.executable, "-c", EXIT_HANDLERS, tmp_path]
     result = subprocess.run(command, capture_output=True, text=True, timeout=60)

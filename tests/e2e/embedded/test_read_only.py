@@ -17,7 +17,7 @@ from psdb.embedded.directory import LOG, TOOL, Endpoint
 from psdb_world.files.file_lock import share_lock
 from support.small_disks import fill, fingerprint, mounted
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture

@@ -50,7 +50,7 @@ def refusal(write: Callable[[], Any]) -> tuple[int | None, str]:
     return caught.value.code, details["codeName"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path, tmp_path: Path) -> None:
     ballast = small_disk / "ballast"
     ballast.write_bytes(bytes(BALLAST_BYTES))

@@ -17,8 +17,7 @@ SEED = int(os.environ.get("PSDB_FUZZ_SEED", "1"))
 GROWTH_BYTES_MAX = 40 * 2**20
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_fuzzed_messages_leave_the_server_alive(tmp_path: Path) -> None:
     with Server.up(tmp_path / "data") as server:

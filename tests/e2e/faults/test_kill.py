@@ -14,7 +14,7 @@ from pymongo.errors import PyMongoError
 from support.servers import Server
 from support.slices import size
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 ROUNDS = int(os.environ.get("PSDB_KILL_ROUNDS", size(2, 4)))
 WRITERS = 4

@@ -13,7 +13,7 @@ from psdb_server.diagnostics.prometheus import exposition
 from support.servers import Server
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 SLOW_QUERY = """
 import runpy, time

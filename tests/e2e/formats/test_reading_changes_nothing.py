@@ -16,7 +16,7 @@ from support.slices import sample
 from support.small_disks import fill, fingerprint, mounted
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 KINDS = ("killed", "one-process", "backup", "processes", "sharded")
 
 

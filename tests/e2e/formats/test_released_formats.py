@@ -176,7 +176,7 @@ def router(world: World) -> Router:
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("release", RELEASES)
 @pytest.mark.parametrize("name", ["killed", "one-process"])
 def test_a_cluster_of_one_process(release: str, name: str) -> None:
@@ -364,7 +364,7 @@ async def check_and_use(
     return found
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_backup(release: str, tmp_path: Path) -> None:
     stored = Stored(release, "backup")
@@ -378,7 +378,7 @@ def test_a_backup(release: str, tmp_path: Path) -> None:
         assert asyncio.run(check_and_use(stored, address, first=False)) == before
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("release", RELEASES)
 @pytest.mark.parametrize("name", ["killed", "one-process"])
 def test_a_cluster_of_one_process_grows(release: str, name: str, tmp_path: Path) -> None:
@@ -389,7 +389,7 @@ def test_a_cluster_of_one_process_grows(release: str, name: str, tmp_path: Path)
         wait_until(lambda: cluster.same_data(cluster.addresses("shard0"), "shop"), "equal members")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_cluster_of_processes(release: str, tmp_path: Path) -> None:
     """`psdb up` finds the members of `cluster.json` again, each at its port."""

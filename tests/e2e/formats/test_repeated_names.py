@@ -12,7 +12,7 @@ from support.servers import Server
 from support.waiting import wait_until
 from support.wire_kit import ExactClient, parse_exactly
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 RANGE = '{"n": {"$gte": 2}, "n": {"$lt": 3}}'
 

@@ -91,7 +91,7 @@ def writing(db):
         writer.result()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
     with ExitStack() as stack:
         members, hosts = start_set(stack, release, tmp_path)
@@ -132,7 +132,7 @@ def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
             assert list(member.dbpath.glob("derived/*/*"))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_cluster_is_upgraded_under_writes_and_migrations(release, tmp_path):
     with ExitStack() as stack:
@@ -185,7 +185,7 @@ def test_a_cluster_is_upgraded_under_writes_and_migrations(release, tmp_path):
         assert report["cursor"]["firstBatch"] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("routers_first", [False, True])
 def test_a_cluster_is_upgraded_while_the_balancer_moves_chunks(release, routers_first, tmp_path):
@@ -279,7 +279,7 @@ def repeating(client, *operations):
             future.result()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("config_first", [True, False])
 def test_a_secured_cluster_is_upgraded_under_transactions_moves_and_drops(
@@ -315,7 +315,7 @@ def test_a_secured_cluster_is_upgraded_under_transactions_moves_and_drops(
         assert admin.command("checkMetadataConsistency")["cursor"]["firstBatch"] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("routers_first", [False, True])
 def test_a_retry_on_an_external_shard_is_detected_at_each_step(release, routers_first, tmp_path):
     """Only upgraded routers know of each other's attempts. The config servers may be of either."""
@@ -375,7 +375,7 @@ def rename_across_databases(client, number, *readers):
             assert event["to"] == {"db": "live", "coll": "c"}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_members_of_both_versions_apply_a_rename_to_another_database(release, tmp_path):
     with ExitStack() as stack:
         members, hosts = start_set(stack, release, tmp_path)
@@ -390,7 +390,7 @@ def test_members_of_both_versions_apply_a_rename_to_another_database(release, tm
         assert len({ask(member, "dbHash", "live")["md5"] for member in members}) == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("config_first", [True, False])
 def test_a_rename_to_another_database_works_at_each_step(release, config_first, tmp_path):
     with ExitStack() as stack:
@@ -408,7 +408,7 @@ def test_a_rename_to_another_database_works_at_each_step(release, config_first, 
             assert client.admin.command("checkMetadataConsistency")["cursor"]["firstBatch"] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("version", [*RELEASES][:2])
 def test_a_shard_that_another_cluster_has_removed_is_added_unless_it_is_too_old(version, tmp_path):
     """It keeps its identity for a cursor, and so refuses the `buildInfo` of the handshake."""

@@ -58,7 +58,7 @@ def reported_as_old(address):
     }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_set_refuses_a_new_member_that_is_too_old(tmp_path):
     with ExitStack() as stack:
         new = start_member(stack, (), tmp_path / "new", "rs0")
@@ -79,7 +79,7 @@ def test_a_set_refuses_a_new_member_that_is_too_old(tmp_path):
         assert len(ask(new, "replSetGetConfig")["config"]["members"]) == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_set_that_is_upgraded_in_part_names_its_old_members(tmp_path):
     with ExitStack() as stack:
         members, hosts = start_set(stack, checkout_of(RELEASES[OLDER[0]], tmp_path), tmp_path)
@@ -104,7 +104,7 @@ def test_a_set_that_is_upgraded_in_part_names_its_old_members(tmp_path):
         assert not reported_as_old(hosts[0])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_cluster_refuses_a_shard_that_is_too_old(tmp_path):
     with ExitStack() as stack:
         release = checkout_of(RELEASES[OLDER[0]], tmp_path)
@@ -124,7 +124,7 @@ def test_a_cluster_refuses_a_shard_that_is_too_old(tmp_path):
         assert ask(router, {"count": "c"}, "d")["n"] == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("version", OLDER)
 def test_a_stopped_cluster_keeps_its_tokens_and_retries_and_is_repaired(version, tmp_path):
@@ -172,7 +172,7 @@ def test_a_stopped_cluster_keeps_its_tokens_and_retries_and_is_repaired(version,
         assert report["cursor"]["firstBatch"] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_migrations_keep_the_documents_that_a_release_placed_by_their_last_values(tmp_path):
     def raw(text):
         return RawBSONDocument(encode(parse_exactly(text)))
@@ -205,7 +205,7 @@ def test_migrations_keep_the_documents_that_a_release_placed_by_their_last_value
             assert next(stream)["documentKey"] == {"k": 1, "_id": 2}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_documents_that_a_release_stranded_are_recovered(tmp_path):
     at = datetime(2020, 1, 1)
     documents = [{"_id": k, "k": k, "at": at} for k in range(1500)]
@@ -241,7 +241,7 @@ def test_documents_that_a_release_stranded_are_recovered(tmp_path):
         assert not list(admin.cursor_command("checkMetadataConsistency"))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_directory_is_refused_while_a_program_of_an_old_release_has_it_open(tmp_path):
     path = tmp_path / "data"
     script = f"import psdb\nwith psdb.open({str(path)!r}): print(flush=True); input()"

@@ -35,7 +35,7 @@ def stored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
         yield client.db
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_view_with_a_listed_sigmoid_operand(stored: Any) -> None:
     assert list(stored.sigmoid.find()) == [{"_id": 1, "r": 0.5, "k": 0.5}]
     same_stage = stored.sigmoid.options()["pipeline"]

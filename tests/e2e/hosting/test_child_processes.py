@@ -36,7 +36,7 @@ def running(*command, until, **options):
             process.communicate()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("cold_start", ["", pytest.param("1", marks=pytest.mark.long)])
 def test_a_module_in_the_working_directory_is_not_imported(tmp_path, cold_start):
     (tmp_path / "secrets.py").write_text("open('imported', 'w')")
@@ -57,7 +57,7 @@ def test_a_module_in_the_working_directory_is_not_imported(tmp_path, cold_start)
     assert not (tmp_path / "imported").exists()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_scripts_run_when_the_packages_are_in_pythonpath(tmp_path):
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "bare"], check=True)
     sources = [ROOT / name for name in (".", "router", "shardsvr", "configsvr", "lib")]
@@ -81,7 +81,7 @@ def test_a_script_worker_that_cannot_start_gives_its_reason(tmp_path, monkeypatc
     slot.stop(1)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_processes_that_ignore_sigchld_open_one_directory_at_once(tmp_path):
     """They cannot read the exit code of a server that has lost the race for the directory."""
     program = (
@@ -99,7 +99,7 @@ def test_processes_that_ignore_sigchld_open_one_directory_at_once(tmp_path):
         assert [process.wait(100) for process in processes] == [0] * 4
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux can reserve a port")
 def test_the_port_of_a_stopped_member_stays_reserved(tmp_path):
     """Otherwise the kernel could give it to any outgoing connection before the member listens."""
@@ -115,7 +115,7 @@ def test_the_port_of_a_stopped_member_stays_reserved(tmp_path):
             os.kill(cluster.process.pid, signal.SIGCONT)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_new_supervisor_waits_for_the_servers_of_a_killed_one(tmp_path):
     cluster = Cluster(tmp_path / "data", "--replset", "rs0", "--replicas", "1")
     with cluster:

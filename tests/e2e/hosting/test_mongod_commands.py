@@ -24,7 +24,7 @@ def client(server):
         yield connected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_storage_engine_and_the_catalog_are_reported(client):
     client.status.c.insert_one({})
     status = client.admin.command("serverStatus")
@@ -110,7 +110,7 @@ def test_a_parameter_reaches_the_shard(client):
     client.admin.command("setParameter", 1, notablescan=False)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_these_commands_need_their_privileges(client, server):
     client.app.command("createUser", "app", pwd="secret", roles=["readWrite"])
     with MongoClient(server.uri, username="app", password="secret", authSource="app") as app:
@@ -122,7 +122,7 @@ def test_these_commands_need_their_privileges(client, server):
         assert code_of(app.local.c.insert_one, {}) == 13
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_database_local(tmp_path):
     with Server.up(tmp_path / "data") as server, MongoClient(server.uri) as client:
         client.local.c.insert_many({"_id": n} for n in range(300))

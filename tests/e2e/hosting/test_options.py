@@ -134,7 +134,7 @@ def test_a_file_in_the_old_format(mongod, file):
     assert options.parameters == {"ttlMonitorSleepSecs": "5", "notablescan": "1"}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_every_option_without_effect_has_a_notice(mongod, file, capsys):
     values = {"--storageEngine": "inMemory", "--timeStampFormat": "iso8601-local"}
     for option in mongodb_options.WITHOUT_EFFECT:

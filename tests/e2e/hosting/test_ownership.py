@@ -58,7 +58,7 @@ def enter(monkeypatch):
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_entry_point_takes_over_a_whole_volume(volume):
     script = (
         "import os, sys; from psdb.container import entrypoint, user;"
@@ -110,8 +110,7 @@ def test_only_a_tool_that_may_write_takes_over_a_volume(enter, volume):
     assert owners(volume) == {OWNER}
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_servers_and_tools_leave_their_files_to_the_owner(volume, tmp_path):
     subprocess.run(["chown", "-R", f"{OWNER}:", volume], check=True)
     (port,) = free_ports(1)

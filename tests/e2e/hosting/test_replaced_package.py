@@ -86,7 +86,7 @@ def test_the_default_server(site, tmp_path):
     assert server.stop() == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_scripts_run_after_the_temporary_directory_is_emptied(site, tmp_path, monkeypatch):
     (temporary := tmp_path / "temporary").mkdir()
     monkeypatch.setenv("TMPDIR", str(temporary))
@@ -115,7 +115,7 @@ def test_the_answers_of_the_recorded_commands_stay_the_same(site, tmp_path):
     assert actual == expected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_crashed_member_of_a_cluster_is_restarted(site, tmp_path):
     cluster = Cluster(tmp_path / "data", "--shards", "2")
     cluster.program = PROGRAM
@@ -130,7 +130,7 @@ def test_a_crashed_member_of_a_cluster_is_restarted(site, tmp_path):
         use_everything(client)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_embedded_server(site, tmp_path):
     with psdb.open(tmp_path / "data") as client:
         overwrite(site)
@@ -150,7 +150,7 @@ def record_library(site, *packages):
     return lambda: metadata.rename(site / f"{packages[0]}-2.0.dist-info")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_members_replicate_and_restart_with_libraries_that_they_had_not_loaded(site, tmp_path):
     upgrades = [record_library(site, name) for name in ("icu", "regex", "snowballstemmer")]
     cluster = Cluster(tmp_path / "data", "--replset", "rs0", "--replicas", "2")
@@ -174,7 +174,7 @@ def test_members_replicate_and_restart_with_libraries_that_they_had_not_loaded(s
         wait_for_members()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_replaced_library_needs_a_restart(site, tmp_path):
     upgrade = record_library(site, "pymongo", "bson")
     server = Server.up(tmp_path / "data")
@@ -197,7 +197,7 @@ def test_a_replaced_library_needs_a_restart(site, tmp_path):
 test_a_replaced_library_needs_a_restart.kinds = ["needsRestart"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_without_a_copy_a_changed_module_needs_a_restart(site, tmp_path):
     server = Server.up(tmp_path / "data")
     server.program = WITHOUT_FORK

@@ -42,7 +42,7 @@ def test_only_a_sort_uses_the_memory_to_spare(monkeypatch, memory, sort):
     assert (run.sort_buffer_bytes, run.buffer_bytes) == (sort * MB, memory * MB // 16)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_stages_spill_early_and_those_that_may_not_still_succeed(tmp_path):
     server = Server(["shardsvr", "--dbpath", str(tmp_path / "db")], tmp_path / "db")
     server.program = ("-c", WITH_16_MB)
@@ -68,7 +68,7 @@ def test_stages_spill_early_and_those_that_may_not_still_succeed(tmp_path):
         assert len(list(c.find(return_key=True).sort("s"))) == len(texts)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("sizes", "spills"),
     [([50_000] * 40, True), ([1, 20_000, 1, 1, 1] * 100, True), ([50_000] + [1] * 500, False)],
@@ -92,7 +92,7 @@ def test_stages_spill_by_the_true_size_of_uneven_values(tmp_path, sizes, spills)
         assert [len(row["s"]) for row in cursor if row["s"]] == sorted(sizes, reverse=True)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_sort_of_computed_rows_stays_vectorized_unless_they_retain_much(tmp_path):
     server = Server(["shardsvr", "--dbpath", str(tmp_path / "db")], tmp_path / "db")
     server.program = ("-c", WITH_16_MB)
@@ -108,7 +108,7 @@ def test_a_sort_of_computed_rows_stays_vectorized_unless_they_retain_much(tmp_pa
             assert (sort["fallbackDocs"] == 0) == fits, sort
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_with_ample_memory_a_sort_spills_by_the_size_of_its_data(tmp_path):
     server = Server(["shardsvr", "--dbpath", str(tmp_path / "db")], tmp_path / "db")
     with server, MongoClient(server.uri) as client:
@@ -128,7 +128,7 @@ def test_with_ample_memory_a_sort_spills_by_the_size_of_its_data(tmp_path):
                     assert any(spill.glob("*")) == (limit < MB)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_small", [False, True])
 def test_sort_keys_count_only_where_memory_is_scarce(tmp_path, is_small):
     server = Server(["shardsvr", "--dbpath", str(tmp_path / "db")], tmp_path / "db")

@@ -17,8 +17,6 @@ from psdb.testserver import deployment
 from psdb.testserver.control_service import DeploymentError
 from psdb.testserver.deployment import Deployment, Spec
 
-pytestmark = pytest.mark.slow
-
 LIMIT_SECONDS = 1.5
 # A stand-in for a server whose startup or shutdown takes longer than the limit.
 WORK = f"""
@@ -31,7 +29,7 @@ def work(log, has_progress):
 with_and_without_progress = pytest.mark.parametrize("has_progress", [True, False])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @with_and_without_progress
 def test_fork(tmp_path, has_progress):
     program = f"""{WORK}
@@ -81,7 +79,7 @@ class SlowLauncher:
         return self.child
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @with_and_without_progress
 @pytest.mark.parametrize("phase", ["startup", "shutdown"])
 def test_the_test_server(tmp_path, monkeypatch, has_progress, phase):

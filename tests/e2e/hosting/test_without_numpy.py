@@ -14,7 +14,7 @@ from psdb.testing import ShardedCluster, control
 from support.downloads import require
 from support.servers import Server
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 COUNT = 3000
 VECTOR = {"type": "vector", "path": "v", "numDimensions": 2, "similarity": "cosine"}

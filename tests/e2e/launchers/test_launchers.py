@@ -68,7 +68,6 @@ def options_of(program: str, *arguments: str) -> Any:
     return parse(as_psdb(CommandLine(program, list(arguments))))
 
 
-@pytest.mark.slow
 def test_link_updates_its_own_launchers_and_keeps_other_programs(tmp_path: Path) -> None:
     for _ in range(2):
         done = run_psdb("link", str(tmp_path))
@@ -160,7 +159,7 @@ def test_other_flags_are_rejected_by_name(flags: str, capsys: pytest.CaptureFixt
     assert flags.split(maxsplit=1)[0] in capsys.readouterr().err
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_missing_dbpath_and_one_of_mongodb_are_refused(mongod: Path, tmp_path: Path) -> None:
     done = run(mongod, "--port=0", "--dbpath", tmp_path / "missing")
     assert (done.returncode, "NonExistentPath" in done.stderr) == (100, True)
@@ -171,7 +170,7 @@ def test_a_missing_dbpath_and_one_of_mongodb_are_refused(mongod: Path, tmp_path:
     assert {path.name for path in tmp_path.iterdir()} == {mongod.parent.name, "storage.bson"}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_standalone_server_logs_what_launchers_wait_for(mongod: Path, tmp_path: Path) -> None:
     flags = ["--port", "0", "--dbpath", str(tmp_path), "--storageEngine", "wiredTiger", "--noauth"]
     with started(mongod, *flags, "--nounixsocket") as (client, lines):
@@ -208,7 +207,7 @@ def test_a_sharded_cluster(mongod: Path, tmp_path: Path) -> None:
             assert shard.shop.items.find_one() == {"_id": 1}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("module", "call"), [("cli", "['shardsvr', *flags]"), ("mongod.program", "'mongod', flags")]
 )
@@ -231,7 +230,7 @@ def test_fork_executes_a_new_interpreter_as_on_macos(tmp_path, module, call):
         run(*command, "--shutdown")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_cluster_forks(tmp_path):
     command = [sys.executable, "-m", "psdb", "up", "--shards=2", "--port=0", "--dbpath", tmp_path]
     for count in (1, 2):
@@ -251,7 +250,7 @@ def test_a_cluster_forks(tmp_path):
             wait_until(lambda: not processes.runs(supervisor))  # noqa: B023
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_script_worker_keeps_the_library_path(tmp_path, monkeypatch):
     path = f"{os.environ.get('LD_LIBRARY_PATH', '')}:{tmp_path}".lstrip(":")
     monkeypatch.setenv("LD_LIBRARY_PATH", path)
@@ -320,7 +319,6 @@ def test_long_options_with_one_dash() -> None:
 
 
 @pytest.mark.sweep("reopen")
-@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["rename", "reopen"])
 def test_log_rotation_after_the_log_was_moved(mongod: Path, tmp_path: Path, mode: str) -> None:
     log = tmp_path / "mongod.log"
@@ -340,7 +338,7 @@ def test_log_rotation_after_the_log_was_moved(mongod: Path, tmp_path: Path, mode
     assert len(list(tmp_path.glob("mongod.log.*"))) == (mode == "rename")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_syslog(tmp_path: Path) -> None:
     program = (
         "import sys, syslog; from psdb.mongod.program import main;"
@@ -352,13 +350,13 @@ def test_syslog(tmp_path: Path) -> None:
         assert client.admin.command("logRotate")["ok"] == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_image_reports_the_version() -> None:
     done = run(sys.executable, "-m", "psdb.container", "mongod", "--version")
     assert done.stdout.startswith(f"db version v{MONGODB_VERSION}\n")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("module", ["psdb.mongod", "psdb.container"])
 def test_repair(tmp_path: Path, module: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=":")
@@ -377,7 +375,7 @@ def test_repair(tmp_path: Path, module: str, monkeypatch: pytest.MonkeyPatch) ->
         assert client.shop.items.count_documents({}) == 10
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_steps_of_a_tutorial_with_a_key_file_add_a_shard(tmp_path):
     """It omits `configsvr`, and adds the shard before the first user. `--shardsvr` is needed."""
     (key := tmp_path / "key").write_text("asharedsecret")

@@ -18,7 +18,7 @@ from support.replication_kit import consecutive_ports
 from support.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.workload,
+    pytest.mark.long,
     pytest.mark.timeout(300),
     pytest.mark.skipif(sys.platform != "linux", reason="the process name is set only on Linux"),
 ]

@@ -34,7 +34,7 @@ def cluster_id(client):
     return client.config.version.find_one()["clusterId"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("members", [1, pytest.param(3, marks=pytest.mark.long)])
 def test_point_in_time_recovery_of_a_cluster(tmp_path, members):
     old, backup, new = (tmp_path / name for name in ("old", "backup", "new"))
@@ -81,7 +81,7 @@ def test_point_in_time_recovery_of_a_cluster(tmp_path, members):
         restored.initiate()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_copy_beside_the_original(tmp_path):
     original, backup = ByHand(tmp_path / "old"), tmp_path / "backup"
     with original.running() as client, ExitStack() as stack:
@@ -139,7 +139,7 @@ def test_a_cluster_with_authentication(tmp_path):
         assert good_documents(root) == 100
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_rehearsal_with_psdb_up(tmp_path):
     with Cluster(tmp_path / "old", "--shards", "2") as original:
         client = original.client()
@@ -158,7 +158,7 @@ def test_a_rehearsal_with_psdb_up(tmp_path):
         assert good_documents(client) == 100
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_external_shard_is_used_only_once_it_is_confirmed(tmp_path):
     far = Server(["shardsvr", "--dbpath", str(tmp_path / "far")], tmp_path / "far")
     with far, MongoClient(far.uri) as direct:
@@ -226,7 +226,7 @@ def test_a_cluster_whose_log_has_no_causal_times(tmp_path):
         assert cluster_id(client) != old_id
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_each_command_is_listed_once_with_the_time_before_its_first_effect(tmp_path):
     data, backup = tmp_path / "data", str(tmp_path / "backup")
     flagged, far = (5, 15000, 15001), (5, 3000, 19000)
@@ -261,7 +261,7 @@ def test_each_command_is_listed_once_with_the_time_before_its_first_effect(tmp_p
             assert client.shop.o.count_documents({"single": 1}) == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_size_of_a_sharded_drop_omits_orphans(tmp_path):
     with up(tmp_path, "--shards", "2") as uri, MongoClient(uri) as client:
         run = client.admin.command

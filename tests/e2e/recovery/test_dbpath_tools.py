@@ -23,7 +23,7 @@ from psdb.tools.directories import serving
 from support.servers import Server
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 PSDB = sys.executable, "-m", "psdb"
 CURRENT = [
     {"_id": 0, "price": {"$numberDouble": "NaN"}},

@@ -24,7 +24,7 @@ def assert_refused(directory, message):
     assert snapshot(directory) == before
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_incomplete_directory_is_refused_and_repaired(tmp_path):
     data = tmp_path / "db"
     insert(data, range(10))
@@ -55,7 +55,7 @@ def test_foreign_and_unfinished_directories_are_refused(tmp_path, name):
     assert_refused(tmp_path, "MongoDB's data files|did not finish")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_server_leaves_the_directory_that_replaced_its_own(tmp_path):
     data = tmp_path / "db"
     with psdb.open(data) as old:
@@ -69,7 +69,7 @@ def test_a_server_leaves_the_directory_that_replaced_its_own(tmp_path):
     assert count(data) == 100
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_root_leaves_the_files_to_their_owner(tmp_path):
     insert(tmp_path, [1])
@@ -99,7 +99,7 @@ def test_an_offline_backup_has_the_last_acknowledged_write(tmp_path):
         assert c.shop.o.count_documents({}) == 5
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "flags",
     [

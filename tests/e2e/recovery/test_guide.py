@@ -44,7 +44,7 @@ def test_undo_a_mistake(tmp_path):
     assert count(tmp_path) == 10
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_repair_a_directory(tmp_path):
     insert(tmp_path, range(100))
     (file,) = tmp_path.glob("shard0/data/shop/o/*")
@@ -56,7 +56,7 @@ def test_repair_a_directory(tmp_path):
     assert count(tmp_path) == 100
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_full_disk_and_an_accident(tmp_path):
     paths = {name: tmp_path / name for name in ("DIR", "BACKUP", "NEW")}
     insert(paths["DIR"], range(10))

@@ -136,7 +136,7 @@ def assert_usable(client):
             assert client[db][name].count_documents({"_id": {"$lt": 0}}) == 10
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds("PSDB_MISTAKE_SEEDS", 1, 6))
 @pytest.mark.parametrize("topology", TOPOLOGIES)
 def test_mistakes_give_all_the_data_or_an_error(prepared, tmp_path, topology, seed):
@@ -202,7 +202,7 @@ def test_a_lost_member_is_named_and_the_rest_recovered(
         assert found == {}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_interrupted_repair_of_a_cluster_is_refused_and_resumed(prepared, tmp_path, monkeypatch):
     source = prepared("one process")
     data = source.copy(tmp_path / "data")

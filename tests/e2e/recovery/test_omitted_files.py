@@ -48,7 +48,7 @@ def _stored(collection):
     return [one.raw for one in collection.with_options(RAW_OPTIONS).find()]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_the_printed_command_imports_every_type(tmp_path, is_damaged):
     with psdb.open(other := tmp_path / "other") as client:
@@ -76,7 +76,7 @@ def test_the_printed_command_imports_every_type(tmp_path, is_damaged):
         assert _stored(client.recovered[name]) == expected[is_damaged:]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "flags", [["--mode=upsert"], ["--mode=merge"], ["--mode=upsert", "--upsertFields=absent"]]
 )

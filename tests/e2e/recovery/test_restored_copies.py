@@ -16,7 +16,7 @@ from support.replication_kit import consecutive_ports, free_ports
 from support.servers import Server
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def restore(tmp_path, *flags):

@@ -76,7 +76,7 @@ def create_user(server):
     server.admin("createUser", USER["username"], pwd=USER["password"], roles=["root"])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_rolling_index_build(fleet):
     fleet.start_cluster()
     with fleet.writing(fleet.routers) as writer:
@@ -250,7 +250,7 @@ def test_changing_all_host_names_at_once(fleet):
     expect_equal_members(replica_set)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_restoring_a_cluster_from_copies_of_its_directories(fleet):
     fleet.start_cluster()
     config = ReplicaSet(fleet, "config", 1, "--configsvr")

@@ -97,7 +97,7 @@ def typed(server: Server, *lines: str, path: str = "") -> subprocess.CompletedPr
     return shell(server.uri + path, text="\n".join(lines))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_shell_starts_in_the_database_of_its_uri(server: Server) -> None:
     typed(server, "use parcels", "insert {_id: 1}", path="from%2Duri?tls=false")
     with MongoClient(server.uri) as client:
@@ -131,14 +131,14 @@ def test_every_command(server: Server) -> None:
         assert part in done.stdout
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_failed_command_ends_a_piped_script(server: Server) -> None:
     done = typed(server, "use b.c", "show nonsense", "print(1)")
     assert (done.returncode, done.stdout) == (1, "")
     assert "stdin, line 2: CommandError: expected show dbs" in done.stderr
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_use_switches_to_an_existing_database(server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.bakery.loaves.insert_one({"_id": 1})
@@ -202,7 +202,7 @@ STATEMENTS = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_statements_as_in_mongosh(server: Server) -> None:
     done = typed(server, *STATEMENTS, path="garage")
     assert (done.stderr, done.stdout.strip()) == ("", "\n".join(STATEMENTS.values()))
@@ -211,7 +211,7 @@ def test_statements_as_in_mongosh(server: Server) -> None:
     assert all(part in shown for part in ("IXSCAN", "nWouldDelete", "\ngarage ", '"sparse": true'))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_script_shows_a_whole_cursor(server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.paged.c.insert_many({"_id": n} for n in range(25))
@@ -221,7 +221,7 @@ def test_a_script_shows_a_whole_cursor(server: Server) -> None:
     assert shell(f"{server.uri}paged", "--eval", "db.c.find()").stdout.count("_id") == 25
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_show_users_and_roles(server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.staff.command("createUser", "ann", pwd="secret", roles=["read"])
@@ -232,7 +232,7 @@ def test_show_users_and_roles(server: Server) -> None:
     assert "readWrite" in [role["role"] for role in roles]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_each_way_to_select_a_database(server: Server, encoding: str) -> None:
     script = (
@@ -244,7 +244,7 @@ def test_each_way_to_select_a_database(server: Server, encoding: str) -> None:
     assert [line for line in lines if b" " not in line] == [b"one", b"two", b"0", b"three"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_db_is_the_database_that_use_has_named(server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.home.logs.insert_one({"_id": 1})

@@ -18,7 +18,6 @@ from support.shells import SHELL, Shell, contents
 pytestmark = [
     pytest.mark.external,
     pytest.mark.skipif(not MONGOSH.exists(), reason="needs mongosh; run make tools"),
-    pytest.mark.slow,
 ]
 SCRIPTS = sorted(Path(__file__).with_name("scripts").glob("*.js"))
 

@@ -11,7 +11,7 @@ from support.replication_kit import Replicas
 from support.servers import Server
 from support.shells import shell
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def test_one_address_is_a_direct_connection(tmp_path):

@@ -17,8 +17,6 @@ from psdb.shell.script import ScriptError
 from support.mongosh import MONGOSH
 from support.shells import Shell
 
-pytestmark = pytest.mark.slow
-
 FAILURES = """
     new Date("1700000000").toISOString()
     new Date("2026-02-01 noon").toISOString()
@@ -179,7 +177,7 @@ def ours(server, tmp_path, monkeypatch):
         yield opened
 
 
-@pytest.mark.parametrize("count", [30, pytest.param(400, marks=pytest.mark.workload)])
+@pytest.mark.parametrize("count", [30, pytest.param(400, marks=pytest.mark.long)])
 def test_scripts_run_to_their_end(ours, count):
     for steps in scripts(count, count):
         try:
@@ -206,7 +204,7 @@ def test_each_step_is_true_in_mongosh(ours, server, tmp_path):
     assert [step for step, result in zip(steps, results, strict=True) if result is not True] == []
 
 
-@pytest.mark.parametrize("count", [40, pytest.param(600, marks=pytest.mark.workload)])
+@pytest.mark.parametrize("count", [40, pytest.param(600, marks=pytest.mark.long)])
 def test_no_handler_hides_the_use_of_a_missing_feature(ours, count):
     rng = random.Random(count)
     for _ in range(count):

@@ -10,7 +10,6 @@ from psdb.shell import pipe
 from support.shells import SHELL
 
 
-@pytest.mark.slow
 @pytest.mark.sweep
 @pytest.mark.parametrize(("last", "message"), [
     ("print(1)\n)\n", "nothing was run from line 4 on"), ("\nnull.x\nprint(1)\n", "TypeError"),

@@ -16,8 +16,6 @@ from psdb.shell.terminal import completions
 from support.shells import Shell, shell
 from support.sources import ROOT
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def piped(server):
@@ -75,7 +73,7 @@ def test_a_copy_precedes_its_deletion(piped, as_file):
         piped.db.archive.rename("c", dropTarget=True)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("line", [
     'var db = db.getSiblingDB("other");', 'const db = db.getMongo().getDB("other")',
     'let name = "other"\nuse(name);', "try { if (db.c.countDocuments()) quit() } catch {}",
@@ -391,7 +389,7 @@ def test_completion(piped):
         assert completions(piped.session, piped.engine, before, word) == [expected]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_eval_files_and_exit_codes(server, tmp_path):
     (tmp_path / "library.js").write_text("const n = 2\nfunction fail() {\n  null.x\n}")
     main = tmp_path / "main.js"

@@ -13,8 +13,6 @@ from psdb.shell.script import ScriptError
 from support.mongosh import MONGOSH
 from support.shells import Shell
 
-pytestmark = pytest.mark.slow
-
 PRELUDE = """
 function outer(ms) { return inner(ms) + 1 }
 function inner(ms) { sleep(ms); return ms }
@@ -73,7 +71,7 @@ def ours(server):
         yield opened
 
 
-@pytest.mark.parametrize("every", [7, pytest.param(1, marks=pytest.mark.workload)])
+@pytest.mark.parametrize("every", [7, pytest.param(1, marks=pytest.mark.long)])
 def test_sleepers_continue_when_their_time_has_come(ours, capsys, every):
     ours.run(_script(CASES[::every]), as_file=True)
     assert _logs(capsys.readouterr().out) == _expected(CASES[::every])

@@ -58,15 +58,13 @@ def untidy_tests(seed):
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "flags",
     [
         "-o psdb_members=1",
-        pytest.param("-o psdb_users=app:p@ss:root", marks=pytest.mark.workload),
-        pytest.param(
-            "--psdb-deployment=cluster -o psdb_users=a:b:root", marks=pytest.mark.workload
-        ),
+        pytest.param("-o psdb_users=app:p@ss:root", marks=pytest.mark.long),
+        pytest.param("--psdb-deployment=cluster -o psdb_users=a:b:root", marks=pytest.mark.long),
     ],
 )
 def test_no_leftover_reaches_the_next_test(tmp_path, flags):
@@ -86,14 +84,14 @@ def test_next(mongo_db):
 """
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("user", ["", "app:secret:root"])
 def test_failing_handshakes_and_write_blocks_end(tmp_path, user):
     flags = ("-opsdb_members=1", f"-opsdb_users={user}")
     assert "3 passed in" in run(tmp_path, *flags, tests=PRELUDE + LOCKED_OUT)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_another_server_keeps_what_is_not_the_tests(tmp_path):
     tests = untidy_tests(1) + "def test_own(psdb_replica_set): pass"
     with ReplicaSet(1, users=["shop/app:secret:root@admin"]) as server:
@@ -106,7 +104,7 @@ def test_another_server_keeps_what_is_not_the_tests(tmp_path):
         assert {*client.list_database_names()} - {"admin", "config", "local"} == {"common", "other"}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_each_run_has_its_own_names(tmp_path, standalone):
     tests = """
 import os
@@ -152,7 +150,7 @@ def test_a_wider_fixture_keeps_its_fail_point(mongo_db, failing_counts, attempt)
 """
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_other_loops_processes_and_scopes(tmp_path):
     assert "6 passed in" in run(tmp_path, "-Werror::ResourceWarning", tests=PRELUDE + OTHER_OWNERS)
 
@@ -177,7 +175,7 @@ def test_missing(mongo_db): pass
 """
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "flags", ["--psdb-deployment=standalone", "-n1", "-n2 --psdb-share --psdb-deployment=cluster"]
 )
@@ -220,7 +218,7 @@ def test_a_seed_error_explains_the_options_that_it_mentions(tmp_path, standalone
 TWO_TESTS = "def test_a(mongo_db): pass\ndef test_b(mongo_uri): pass"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_unreachable_server_is_tried_once(tmp_path):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -231,7 +229,7 @@ def test_an_unreachable_server_is_tried_once(tmp_path):
     assert output.count("SETUP    S _psdb_uri_check") == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(("version", "warns"), [("7.0", True), ("8.3", False)])
 def test_a_server_of_another_version_is_reported(tmp_path, standalone, version, warns):
     flags = "--psdb-uri", standalone.uri, "--psdb-mongodb-version", version, "-Werror:psdb_mongodb"
@@ -250,7 +248,7 @@ def test_a_seeded_collection_can_have_dots(tmp_path, standalone):
     standalone.reset()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(("setting", "types"), [("false", "datetime None"), ("true", "str str")])
 def test_the_types_of_seed_files(tmp_path, setting, types):
     (tmp_path / "data").mkdir()
@@ -289,7 +287,7 @@ def test_reset_ends_transactions_locks_and_fail_points():
         assert "shop" not in client.list_database_names()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_test_server_has_users():
     program = (
         "import os, pymongo; shop = pymongo.MongoClient(os.environ['MONGODB_URI']).shop; "

@@ -17,7 +17,6 @@ from support.errors import code_of
 from support.servers import Server
 from support.slices import long
 
-pytestmark = pytest.mark.slow
 FUTURE = datetime(2100, 1, 2, 3, 4, 5, 6000)
 HOUR = timedelta(hours=1)
 
@@ -110,7 +109,7 @@ def test_time_zones_and_invalid_arguments(standalone: Standalone) -> None:
     assert is_real(clock.now())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_servers_ignore_a_frozen_test_process(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as frozen:  # as freezegun does
         for name in ("time", "monotonic"):

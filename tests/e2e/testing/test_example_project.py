@@ -12,8 +12,6 @@ from support.installed import build_wheel, make_environment, run
 from support.servers import ROOT
 from support.slices import long
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def projects(tmp_path_factory: pytest.TempPathFactory) -> Path:

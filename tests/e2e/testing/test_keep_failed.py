@@ -13,7 +13,7 @@ import pytest
 from psdb.testing import Standalone
 from support.plugin_kit import run
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 TESTS = """
 import pytest

@@ -51,7 +51,7 @@ def holder(request: pytest.FixtureRequest) -> Iterator[subprocess.Popen[str]]:
         os.killpg(process.pid, signal.SIGKILL)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @needs_process_table
 def test_a_killed_test_run_leaves_nothing(holder: subprocess.Popen[str]) -> None:
     """This holds even if a forked child survives or a member is frozen."""
@@ -66,7 +66,7 @@ def test_a_killed_test_run_leaves_nothing(holder: subprocess.Popen[str]) -> None
     wait_until(lambda: not folder.parent.exists(), "its data are gone", seconds=10)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_deployments_are_independent_and_removed_on_stop() -> None:
     with Standalone() as one, Standalone() as other:
         folder = Path(one._running["folder"])
@@ -96,7 +96,7 @@ def test_a_failed_start_is_reported_with_its_log() -> None:
         ReplicaSet(0).start()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_dead_server_process_is_reported_and_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     # the server process of the other tests keeps running
     monkeypatch.setattr(control, "_servers", {})
@@ -120,7 +120,7 @@ def test_a_server_process_startup_error_is_reported(
             Standalone().start()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_plugin_loads_nothing() -> None:
     """The plugin is loaded in every test run of every project that has PSDB installed."""
     code = """
@@ -143,7 +143,7 @@ print(*sorted(set(sys.modules) - before))
     ]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_client_closes_at_once_after_its_deployment_has_stopped() -> None:
     with Standalone() as server:
         client = MongoClient(server.uri, serverSelectionTimeoutMS=600_000)

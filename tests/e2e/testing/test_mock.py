@@ -218,7 +218,7 @@ def test_a_deployment_is_removed_with_its_last_client() -> None:
         wait_until(lambda: not data.exists(), "its files are gone")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_idle_clients_keep_their_data_and_hold_no_connection() -> None:
     clients = [mongomock.MongoClient() for _ in range(60)]
     for number, client in enumerate(clients):
@@ -261,7 +261,7 @@ print(*(server._process.pid for server in control._servers.values()), flush=True
 """
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["", "os._exit(0)"], ids=["exit", "crash"])
 def test_a_program_leaves_nothing_behind(tmp_path: Path, end: str) -> None:
     done = subprocess.run(
@@ -320,7 +320,7 @@ def test_on_new_decides_about_other_servers(standalone: Standalone) -> None:
         mongomock.patch(on_new="ignore")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_earlier_clients_and_those_of_psdb_are_exempt(standalone: Standalone) -> None:
     with pymongo.MongoClient(standalone.uri) as earlier, mongomock.patch(), psdb.open() as opened:
         assert "setName" not in earlier.admin.command("hello")

@@ -11,7 +11,7 @@ from support.downloads import python_packages
 from support.plugin_kit import run
 from support.slices import long
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize(

@@ -67,7 +67,7 @@ def test_writes_survive_the_loss_of_the_primary(
     wait_until(is_whole, "the member has what it missed")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_change_stream_survives_a_kill(replica_set: ReplicaSet) -> None:
     # PyMongo waits this long for the cursor's member before it tries another one.
     items = replica_set.client(serverSelectionTimeoutMS=1500).shop.items
@@ -80,7 +80,7 @@ def test_a_change_stream_survives_a_kill(replica_set: ReplicaSet) -> None:
             assert stream.next()["documentKey"] == {"_id": 3}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_minority_cannot_write(replica_set: ReplicaSet) -> None:
     first, *others = replica_set.members
     with replica_set.partition([first], [others[0]], [others[1]]):
@@ -108,7 +108,7 @@ def test_delays_add_up_and_are_healed(replica_set: ReplicaSet, client: Client) -
     wait_until(lambda: seconds() < 0.2, "it is quick again")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_slow_disk_delays_acknowledgments(replica_set: ReplicaSet, client: Client) -> None:
     def seconds() -> float:
         began = time.monotonic()
@@ -139,7 +139,7 @@ def test_a_command_fails_the_requested_number_of_times(
         replica_set.fail_command("insert")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_paused_member_is_silent_and_keeps_its_sockets(replica_set: ReplicaSet) -> None:
     with direct(replica_set.secondaries[0]) as one:
         one.admin.command("ping")
@@ -168,7 +168,7 @@ def test_reset_ends_faults_and_drops_databases(replica_set: ReplicaSet, client: 
     killed.end()  # a second time does nothing
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_faults_work_from_async_code() -> None:
     async def run() -> None:
         async with ReplicaSet(1, durability="none", parameters={"ttlMonitorEnabled": False}) as one:

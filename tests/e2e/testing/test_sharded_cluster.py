@@ -45,7 +45,7 @@ def counts(cluster: ShardedCluster) -> dict[str, int]:
     return found
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_components_have_names(cluster: ShardedCluster, client: Client) -> None:
     assert sorted(cluster.shards) == ["shard0", "shard1"]
     assert len(cluster.routers) == 2
@@ -54,7 +54,7 @@ def test_components_have_names(cluster: ShardedCluster, client: Client) -> None:
     assert client.is_mongos
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_chunk_moves_and_moves_back(cluster: ShardedCluster, parted: Any) -> None:
     items, home, other = parted
     with cluster.move_chunk("shop.items", {"k": 3}, to=other):
@@ -63,7 +63,7 @@ def test_a_chunk_moves_and_moves_back(cluster: ShardedCluster, parted: Any) -> N
     assert counts(cluster) == {home: 10, other: 0}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_router_loses_a_shard(cluster: ShardedCluster, parted: Any) -> None:
     items, _, other = parted
     cluster.move_chunk("shop.items", {"k": 3}, to=other)
@@ -74,7 +74,7 @@ def test_a_router_loses_a_shard(cluster: ShardedCluster, parted: Any) -> None:
     assert items.find_one({"k": 3}) == {"_id": 3, "k": 3}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_without_config_servers_data_are_served(cluster: ShardedCluster, parted: Any) -> None:
     assert parted[0].count_documents({}) == 10
     with MongoClient[dict[str, Any]](f"mongodb://{cluster.routers[0]}/") as client:

@@ -20,7 +20,6 @@ from psdb.testing.deployments import Deployment
 from psdb.testserver import restoring, snapshots
 from psdb_base.errors import Code, MongoError
 
-pytestmark = pytest.mark.slow
 Client = MongoClient[Any]
 CASELESS = {"locale": "en", "strength": 2}
 DAY = datetime(2100, 1, 1)

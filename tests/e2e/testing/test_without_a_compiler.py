@@ -8,7 +8,7 @@ from pymongo import MongoClient
 
 from support.servers import Server
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def test_a_server_without_the_c_codec(tmp_path, monkeypatch):

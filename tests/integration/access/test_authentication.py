@@ -67,7 +67,7 @@ def test_shutdown_needs_its_privilege(guarded, root):
         assert code_of(operator.admin.command, "shutdown") == 13
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_backup_role_can_take_a_backup(guarded, root, tmp_path):
     root.admin.command("createUser", "saver", pwd="p", roles=["backup"])
     root.admin.command("createUser", "reader", pwd="p", roles=["readAnyDatabase", "hostManager"])
@@ -80,7 +80,7 @@ def test_the_backup_role_can_take_a_backup(guarded, root, tmp_path):
     assert run_psdb("backup", "--uri", uri.format("reader"), str(tmp_path / "b")).returncode != 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_localhost_exception(tmp_path):
     with Cluster(tmp_path / "data", "--auth", "--replset", "rs0") as cluster:
         local = cluster.client()
@@ -96,7 +96,7 @@ def test_localhost_exception(tmp_path):
         assert code_of(local.admin.command, "createUser", "second", pwd="p", roles=root) == 13
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_oplog_hides_the_password_of_an_external_shard(tmp_path):
     dbpath = tmp_path / "config"
     arguments = ["configsvr", "--replSet", "config", "--dbpath", str(dbpath)]
@@ -114,7 +114,7 @@ def test_the_oplog_hides_the_password_of_an_external_shard(tmp_path):
     assert b"far secret" not in oplog
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_no_client_of_an_open_server_gets_the_password_of_an_external_shard(tmp_path):
     name = "system.shardLogins"
     join = {"$lookup": {"from": name, "pipeline": [], "as": "all"}}
@@ -153,7 +153,7 @@ def test_no_client_of_an_open_server_gets_the_password_of_an_external_shard(tmp_
     assert [one for one in seen if "secret" in repr(one)] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_only_root_bypasses_the_write_block_of_an_external_shard(tmp_path):
     with Standalone() as far, Server.up(tmp_path / "data", "--auth") as server:
         with MongoClient(server.uri) as client:

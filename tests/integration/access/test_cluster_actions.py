@@ -9,7 +9,7 @@ from bson import Binary
 
 from integration.access.conftest import deployments, logged_in
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 guarded = deployments("shardsvr")
 
 

@@ -16,7 +16,7 @@ from support.key_file_kit import initiate, key_flags
 from support.manual_cluster import ByHand
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture

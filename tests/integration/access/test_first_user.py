@@ -37,7 +37,7 @@ def a_set(dbpath: Path) -> Cluster:
     return Cluster(dbpath, "--replset", "rs0")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("made", sample([Server.up, a_set]))
 def test_the_user_is_created_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, made: Any

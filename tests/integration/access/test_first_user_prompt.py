@@ -12,7 +12,7 @@ from pymongo.server_api import ServerApi
 
 from support.replication_kit import free_ports
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 AT_TERMINAL = "import os, sys; os.login_tty(0); from psdb.cli import main; sys.exit(main())"
 

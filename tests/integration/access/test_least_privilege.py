@@ -51,7 +51,7 @@ def test_a_view_sees_the_roles_of_its_user(guarded, company, name, salaries):
         assert {len(row["p"]) for row in through_lookup} == {8 * len(salaries)}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_router_evaluates_expressions_with_the_roles_of_its_user(root, company):
     pay, roles = root.hr.pay, "$$USER_ROLES.role"
     assert [row["r"] for row in pay.find({}, {"r": roles}).sort("team")] == [["root"]] * 8
@@ -63,7 +63,7 @@ def test_a_router_evaluates_expressions_with_the_roles_of_its_user(root, company
         assert next(stream)["r"] == ["root"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_roles_are_unavailable_in_let_count_and_distinct(root, company):
     pay, roles = root.hr.pay, "$$USER_ROLES.role"
     query, let = {"$expr": {"$in": ["root", roles]}}, {"r": roles}
@@ -75,7 +75,7 @@ def test_roles_are_unavailable_in_let_count_and_distinct(root, company):
     assert root.hr.command("count", "people", query=query)["n"] == 8
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_count_and_distinct_on_a_time_series_have_the_system_variables(root, company):
     shifts = root.hr.create_collection("shifts", timeseries={"timeField": "at"})
     at = datetime(2020, 1, 1, tzinfo=UTC)
@@ -100,7 +100,7 @@ def test_a_view_reads_sources_that_its_user_cannot(guarded, company):
         assert code_of(intern.hr.people.aggregate, [{"$lookup": BY_TEAM}]) == 13
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("view", ["people", "joined"])
 def test_a_join_uses_the_indexes_behind_a_view(guarded, company, view):
     join = {"from": view, "localField": "_id", "foreignField": "_id", "as": "p"}
@@ -144,7 +144,7 @@ def test_a_rename_cannot_make_a_collection_readable(guarded, root, company):
         renamer.hr.closed.rename("old", dropTarget=True)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_router_accepts_no_field_that_could_replace_its_target(guarded, root, company):
     spread(root, "shop.orders")
     root.admin.command("createUser", "clerk", pwd="p", roles=[{"role": "dbOwner", "db": "shop"}])
@@ -156,7 +156,7 @@ def test_a_router_accepts_no_field_that_could_replace_its_target(guarded, root, 
     assert company.pay.count_documents({}) == 8
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_listings_show_what_mongodb_shows(guarded, root, company):
     root.admin.command("createUser", "anywhere", pwd="p", roles=["readAnyDatabase"])
     root.admin.command("createUser", "reader", pwd="p", roles=[{"role": "read", "db": "hr"}])
@@ -226,7 +226,7 @@ def test_the_status_of_a_drain_needs_its_own_action(guarded, root):
             assert code_of(user.admin.command, command) == code
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_bypass_of_a_write_block_covers_every_step_of_a_command(root, company):
     db = root.blocked
     root.admin.command({"setUserWriteBlockMode": 1, "global": True})

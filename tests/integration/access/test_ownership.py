@@ -31,7 +31,7 @@ def users(guarded: Server) -> Iterator[tuple[Client, Client, Client]]:
             yield root, ada, bob
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_cursors(users: tuple[Client, Client, Client]) -> None:
     root, ada, bob = users
     cursor = ada.x.things.find({}, batch_size=10)
@@ -150,7 +150,7 @@ def test_a_reader_cannot_write_through_other_commands(guarded: Server, users, db
         assert code_of(lambda: reader[db].command(command)) == 13
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_revocation_applies_to_the_fast_path(guarded: Server, users) -> None:
     root, roles = users[0], [{"role": "read", "db": "x"}]
     root.admin.command("createUser", "often", pwd="p", roles=roles)

@@ -21,7 +21,7 @@ ROWS = matrix.read_rows()
 ABSENT = {Code.COMMAND_NOT_FOUND, Code.NOT_IMPLEMENTED}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_roles_and_commands(guarded, root):
     through_router = is_router(root)
     matrix.create_users(root)
@@ -48,7 +48,7 @@ def test_roles_and_commands(guarded, root):
     assert compared > 270
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_no_role_can_pose_as_a_router(root):
     # MongoDB authorizes first and then rejects the field with BadValue (2).
     reply = root.x.command("aggregate", "c", pipeline=[], cursor={}, fromRouter=True, check=False)

@@ -12,7 +12,7 @@ from integration.access.conftest import create_user, deployments, is_router, log
 from psdb_server.dispatch.templates import LEARN_EVERY
 from support.waiting import wait_until
 
-guarded = deployments("two shards", pytest.param("replica set", marks=pytest.mark.workload))
+guarded = deployments("two shards", pytest.param("replica set", marks=pytest.mark.long))
 
 COUNT = 1200
 """More than the first batches of two shards hold, so that later stages start in a getMore."""
@@ -63,7 +63,7 @@ def test_reads(db, name):
             check(read_slowly(db, cursor), COUNT)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("other", [*PLACEMENTS, "whole_view", "spread_view"])
 @pytest.mark.parametrize("name", PLACEMENTS)
 def test_joins_and_unions(db, name, other):

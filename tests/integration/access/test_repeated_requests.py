@@ -20,7 +20,7 @@ from support.certificates import Authority
 from support.errors import code_of
 from support.request_history import fast_path_uses
 
-pytestmark = [pytest.mark.slow, pytest.mark.workload]
+pytestmark = pytest.mark.long
 
 REPEATS = 40
 """Enough for the shards' connections to learn a template."""

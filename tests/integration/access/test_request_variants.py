@@ -84,7 +84,7 @@ def populated(guarded):
 
 
 # A grant that the rule did not request is logged, and any such line also fails the test.
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds("PSDB_VARIANT_SEEDS", 1, 10))
 def test_no_variant_reads_or_changes_data(guarded, populated, seed):
     assert list(violations(guarded, populated, seed, ROWS, size(8, 30))) == []
@@ -113,7 +113,7 @@ INT_INDEXES_ONLY = (
 NO_GRANTS = ("psdb_shardsvr.catalog.access", "if op.grants is None or", "if True or")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.shows_bugs
 @pytest.mark.parametrize("has_second_line", [True, False])
 def test_a_rule_that_skips_long_indexes_is_detected(tmp_path, has_second_line):

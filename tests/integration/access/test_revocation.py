@@ -138,7 +138,7 @@ def test_a_retried_commit_learns_its_outcome(root, user):
     assert root.x.others.find_one("retried")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_other_routers_follow_within_the_cache_interval(tmp_path):
     interval = ("--setParameter", "userCacheInvalidationIntervalSecs=1")
     flags = ("--auth", "--shards", "1", "--routers", "2", *interval)

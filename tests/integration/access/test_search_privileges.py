@@ -14,7 +14,6 @@ SYNONYMS = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["shardsvr", "up", "two shards"])
 def test_each_action_permits_only_its_own_operation(kind, tmp_path):

@@ -18,7 +18,7 @@ from support.servers import RawClient, Server
 SECRET = "hush-hush-31"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_password_is_never_stored_or_logged(
     guarded: Server, root: MongoClient[dict[str, Any]]
 ) -> None:

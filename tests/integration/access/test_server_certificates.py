@@ -19,7 +19,7 @@ from support.servers import Server
 from support.tls_kit import answers, client, flags
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 OPTIONAL = "--tlsAllowConnectionsWithoutCertificates"
 EXPIRED = {"not_after": datetime(2001, 1, 1, tzinfo=UTC)}
 EARLY = {"not_before": datetime(2900, 1, 1, tzinfo=UTC)}

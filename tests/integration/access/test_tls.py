@@ -98,7 +98,7 @@ def test_invalid_x509_authentication_is_rejected(
         assert anonymous.admin.command("connectionStatus")["authInfo"]["authenticatedUsers"] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_subject_with_unusual_attributes(secure: Server, authority: Authority) -> None:
     name = "UID=7+CN=m,serialNumber=42,title=Dr,GN=Ada,SN=King,street=Main,postalCode=12345"
     authority.issue_for("unusual", name)
@@ -117,7 +117,7 @@ def test_no_user_can_have_the_organization_of_the_servers(
         assert code_of(root["$external"].command, "createUser", name, roles=[]) == 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_untrusted_certificate_is_rejected(
     secure: Server, authority: Authority, tmp_path: Path
 ) -> None:
@@ -131,7 +131,7 @@ def test_an_untrusted_certificate_is_rejected(
     assert answers(secure, authority)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_large_messages_and_unacknowledged_writes(secure: Server, authority: Authority) -> None:
     with client(secure, authority, username="root", password="p") as root:
         text = "x" * 5_000_000
@@ -207,7 +207,7 @@ def test_tools_connect_and_log_in(secure: Server, authority: Authority, tmp_path
     assert saved.returncode == 0, saved.stderr
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(("mechanisms", "code"), [("", 11), ("SCRAM-SHA-256", 18)])
 def test_servers_authenticate_each_other_by_certificate(
     tmp_path: Path,

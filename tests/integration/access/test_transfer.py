@@ -10,7 +10,7 @@ from support.export_kit import psdb
 guarded = deployments("up")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_users_who_may_only_read_or_only_insert(guarded, root, tmp_path):
     create_user(root, "reader", {"tools.things": "find"})
     create_user(root, "writer", {"tools.things": "insert"})

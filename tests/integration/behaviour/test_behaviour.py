@@ -12,7 +12,6 @@ SECONDS_MAX = 600
 
 pytestmark = [
     pytest.mark.external,
-    pytest.mark.slow,
     pytest.mark.skipif(
         CASES is None,
         reason="MongoDB's recorded answers are not here: PSDB_BEHAVIOUR names their directory",

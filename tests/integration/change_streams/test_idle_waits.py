@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from pymongo.database import Database
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 WAIT_MS = 1500
 

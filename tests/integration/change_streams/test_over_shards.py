@@ -80,7 +80,7 @@ def write(db: Db, seed: int, stop: threading.Event) -> None:
                 db.things.delete_one({"_id": key})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_events_reproduce_the_collection_while_chunks_move(
     client: MongoClient[dict[str, Any]],
 ) -> None:
@@ -124,7 +124,7 @@ def test_events_reproduce_the_collection_while_chunks_move(
     assert state == {document["_id"]: document for document in db.things.find()}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_idle_shard_does_not_delay_events(client: MongoClient[dict[str, Any]]) -> None:
     db = client["quiet"]
     spread(db)
@@ -233,7 +233,7 @@ def test_a_stream_survives_the_addition_of_a_shard(tmp_path: Path) -> None:
                 assert [stream.next()["documentKey"]["_id"] for _ in range(2)] == [2, 3]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_start_before_the_last_event_of_a_removed_shard(tmp_path: Path) -> None:
     with Cluster(tmp_path / "data", "--shards", "3") as cluster, MongoClient(cluster.uri) as client:
         admin, things = client.admin, client.left.things
@@ -264,7 +264,7 @@ def test_a_start_before_the_last_event_of_a_removed_shard(tmp_path: Path) -> Non
             assert caught.value.code == 286
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_large_event_is_split_by_the_router_and_resumed_within(client):
     things = client.large.create_collection("c", changeStreamPreAndPostImages={"enabled": True})
     things.insert_one({"_id": 1, "a": "x" * 9_000_000})
@@ -283,7 +283,7 @@ def test_a_large_event_is_split_by_the_router_and_resumed_within(client):
     client.drop_database("large")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_new_stream_starts_after_writes_of_other_routers():
     with (
         ShardedCluster(routers=2) as cluster,
@@ -297,7 +297,7 @@ def test_a_new_stream_starts_after_writes_of_other_routers():
                 assert next(stream)["documentKey"] == {"_id": number}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_append_oplog_note_reaches_every_shard():
     with ShardedCluster() as cluster:
         admin = cluster.client().admin

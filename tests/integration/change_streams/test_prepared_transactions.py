@@ -114,7 +114,7 @@ def test_a_stream_resumed_after_the_prepare_also_waits(
     assert part.time < time
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_abort_unblocks_the_stream(things: Things, part: Part) -> None:
     with things.watch(max_await_time_ms=200) as stream:
         part.insert(1)
@@ -135,7 +135,7 @@ def test_other_collections_are_not_blocked(things: Things, part: Part) -> None:
         part.abort()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_resuming_after_any_event_returns_the_rest(things: Things, part: Part) -> None:
     with things.watch() as stream:
         part.insert(1, 2)

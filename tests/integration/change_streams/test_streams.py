@@ -199,7 +199,7 @@ def test_stages_after_the_change_stream_stage(db: Db) -> None:
     assert caught.value.has_error_label("NonResumableChangeStreamError")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_transaction_events_share_one_cluster_time(
     client: MongoClient[dict[str, Any]], db: Db
 ) -> None:
@@ -395,7 +395,7 @@ def test_the_position_after_a_filtered_event_is_no_fragment(db: Db) -> None:
         assert take(resumed, 1)[0]["documentKey"] == {"_id": 2}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_large_event_is_split_and_resumed_within(db: Db) -> None:
     db.create_collection("things", changeStreamPreAndPostImages={"enabled": True})
     db.things.insert_one({"_id": 1, "a": "x" * 9_000_000})

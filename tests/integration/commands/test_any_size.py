@@ -78,7 +78,7 @@ def test_a_duplicate_key_is_reported_before_parallel_arrays(db, padding):
     assert code_of(lambda: db.c.replace_one({"_id": 1}, {"u": 0, **arrays})) == 11000
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_batch_counts_the_keys_of_each_statement(member_db):
     def scanned():
         return member_db.command("serverStatus")["metrics"]["queryExecutor"]["scanned"]
@@ -163,7 +163,6 @@ def test_rename_sees_the_padding_of_the_same_update(db):
     assert code_of(lambda: db.c.update_one({}, {"$set": {"a.3": 1}, "$rename": {"a.2": "b"}})) == 2
 
 
-@pytest.mark.slow
 def test_scripts_have_the_last_match_and_may_cut_a_character(db):
     db.c.insert_one({"_id": 1, "s": "a7\N{GRINNING FACE}"})
     assert ids(db.c.find({"$where": r'/(\d+)/.test(this.s) && RegExp.$1 == "7"'})) == [1]
@@ -184,7 +183,7 @@ def test_rare_stop_words(db, language, word):
     assert db.c.count_documents({"$text": {"$search": word}}) == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_switches_reach_the_shard_of_a_single_process_cluster(fresh_server):
     with MongoClient(fresh_server.uri) as client:
 

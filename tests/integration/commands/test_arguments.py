@@ -84,7 +84,7 @@ def ids(section: Section) -> str:
     return " ".join([next(iter(section.command)), section.rows[0].partition(" ")[0]])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("section", SECTIONS, ids=ids)
 def test_argument_types_match_mongodb(member: in_process.Client, section: Section) -> None:
     wrong = []

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 SCALARS = [0, 1, -1, 2.5, "", "a", None, True]
 

@@ -18,7 +18,6 @@ TOTAL = [{"_id": None, "n": 400 * 500_000 + 1090}]
 
 
 @pytest.mark.sweep("group", "unwind")
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pipeline", "expected"),
     [
@@ -46,7 +45,7 @@ def test_a_pipeline_holds_few_large_results(pipeline, expected):
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_join_by_index_holds_few_large_documents():
     join = {"from": "f", "localField": "_id", "foreignField": "_id", "as": "j"}
     pipeline = [{"$lookup": join}, {"$set": {"s": {"$first": "$j.s"}}}, COUNT]
@@ -121,7 +120,7 @@ def test_one_long_value_does_not_stand_for_a_whole_push(shards, allows_disk):
     on_deployment(scenario, shards)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_spilled_find_decodes_few_large_documents_at_a_time():
     points = [{"x": n, "y": n} for n in range(9000)]
 
@@ -146,7 +145,7 @@ def test_a_long_array_keeps_its_indexes_across_slices(db):
     assert db.c.aggregate([unwind, equal, {"$count": "n"}]).next() == {"n": 30_000}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_graph_search_yields():
     search = {"from": "f", "startWith": 0, "connectFromField": "n", "connectToField": "k"}
     pipeline = [{"$graphLookup": {**search, "as": "j"}}, {"$project": {"n": {"$size": "$j"}}}]

@@ -90,7 +90,7 @@ class GetMores(CommandListener):
         pass
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_results_that_exceed_a_reply_come_by_cursor(server: Server, db: Any) -> None:
     large = "x" * (8 * 1024 * 1024)
     listener = GetMores()
@@ -134,7 +134,7 @@ def nested(depth):
     return 1 if not depth else {"a": nested(depth - 1)}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "odd",
     [

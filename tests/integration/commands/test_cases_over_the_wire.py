@@ -21,7 +21,7 @@ from support.case_tables import modules, rows
 from support.filter_kit import with_ids
 from unit.query import expression_cases
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 Db = Database[dict[str, Any]]
 OPTIONS: CodecOptions[dict[str, Any]] = CodecOptions(

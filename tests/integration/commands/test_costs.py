@@ -153,7 +153,7 @@ def processor_seconds(server: Server) -> float:
     return times.user + times.system
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("name", ROWS)
 def test_a_huge_number_does_not_stall(own_server: Server, name: str) -> None:
     command, code = ROWS[name]

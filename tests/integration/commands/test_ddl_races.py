@@ -61,7 +61,7 @@ RACES: dict[str, tuple[list[Step], set[int]]] = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("place", ["db", "member_db"])
 @pytest.mark.parametrize("race", RACES)
 def test_race(race: str, place: str, request: pytest.FixtureRequest) -> None:
@@ -95,7 +95,7 @@ def at_once(db: Any, steps: list[Step]) -> Counter[int]:
         return Counter(pool.map(take, range(THREADS)))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("place", ["db", "member_db"])
 def test_failed_builds_keep_an_acknowledged_index(
     place: str, request: pytest.FixtureRequest

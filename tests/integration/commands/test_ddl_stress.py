@@ -90,7 +90,7 @@ def change_for(seconds: float, address: Any, name: str) -> dict[str, Counter[int
         return total
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(SECONDS + 60)
 @pytest.mark.parametrize("place", ["db", "member_db"])
 def test_concurrent_ddl_returns_only_mongodb_replies(

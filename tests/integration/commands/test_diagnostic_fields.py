@@ -255,7 +255,7 @@ def test_explain_omits_parts_until_its_reply_fits():
     }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_explain_of_a_large_filter_fits_in_a_document(member_db, parts):
     reply = explained(member_db, {"find": "parts", "filter": {"note": "x" * 9_000_000}})
     assert reply["executionStats"]["totalDocsExamined"] == 6

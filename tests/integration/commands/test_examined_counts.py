@@ -287,8 +287,7 @@ def test_explain_reports_the_work_of_a_join(blog):
         assert [shown[name] for name in names] == [*work, CATEGORIES]
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_query_does_the_same_work_in_every_form(blog):
     blog.command("create", "all_posts", viewOn="posts", pipeline=[])
     rng = random.Random(1)

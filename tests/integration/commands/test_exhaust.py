@@ -77,7 +77,7 @@ def test_an_error_ends_the_stream(connection: socket.socket, db: Any) -> None:
     assert (response_to, flags, reply["code"]) == (1, 0, 43)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_lost_client_loses_its_cursor(server: Server, db: Any) -> None:
     db.c.insert_many({"_id": n, "text": "x" * 1_000_000} for n in range(60))
     with socket.create_connection(("127.0.0.1", server.port), 10) as connected:

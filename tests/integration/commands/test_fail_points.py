@@ -51,7 +51,7 @@ def raw_of(client: Client) -> RawClient:
     return RawClient(client.address)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_without_test_commands_there_is_no_such_command(server: Server) -> None:
     with MongoClient(server.uri) as client:
         with pytest.raises(OperationFailure, match="no such command: 'configureFailPoint'") as info:
@@ -342,7 +342,7 @@ def test_a_retryable_write_that_loses_its_reply(client: Client) -> None:
     assert client.test.c.count_documents({}) == 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_fail_points_are_cleared_by_a_restart(tmp_path: Path) -> None:
     flags = ("--setParameter", "enableTestCommands=1")
     server = Server.up(tmp_path / "data", *flags)
@@ -352,7 +352,7 @@ def test_fail_points_are_cleared_by_a_restart(tmp_path: Path) -> None:
         client.test.c.find_one()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_streaming_hello_fails_as_well(client: Client) -> None:
     failures = threading.Event()
 
@@ -383,7 +383,6 @@ def test_a_streaming_hello_fails_as_well(client: Client) -> None:
         other.admin.command("ping")
 
 
-@pytest.mark.slow
 def test_a_block_counts_against_the_time_limit(client) -> None:
     db = client.blocked
     fail(client, {"times": 2}, failCommands=["insert"], blockConnection=True, blockTimeMS=100)

@@ -44,7 +44,7 @@ def express_count(client):
     return client.admin.command("serverStatus")["load"]["expressRequests"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_same_replies_and_effects_as_the_general_path(client):
     before = express_count(client)
     on_general_path = history(client, {"$queryOptions": {}})
@@ -53,7 +53,7 @@ def test_same_replies_and_effects_as_the_general_path(client):
     assert express_count(client) > before + 100
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_small_batches_of_inserts_match_the_general_path(client):
     def insertions(extra):
         client.drop_database("small")
@@ -122,7 +122,7 @@ def test_the_layouts_of_the_node_driver_take_the_fast_path(client):
     raw.close()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_deletes_match_the_general_path(client):
     def counters():
         status = client.admin.command("serverStatus")
@@ -179,7 +179,7 @@ def test_middleware_conditions_apply_immediately(client):
         writing.result()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"compressors": "zlib"}])
 def test_an_early_reply_reports_only_visible_writes(client, options):
     client.early.c.drop()
@@ -249,7 +249,7 @@ def test_commits(client):
     assert things.distinct("_id") == list(range(20))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_fast_path_updates_the_same_counters(client):
     def counted():
         status = client.admin.command("serverStatus")["opcounters"]
@@ -285,7 +285,7 @@ def test_a_batch_with_one_odd_document(client, value, indexed):
     assert client.batches.command("validate", "c")["valid"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("key", "options"),
     [
@@ -331,7 +331,7 @@ def test_scans_of_a_collection_that_is_not_kept_decoded(client):
     things.drop()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_scans_by_blocks_show_every_write(client):
     things = client.blocks.c
     rows = {n: {"_id": n, "a": n % 500, "b": n % 3} for n in range(3000)}
@@ -389,7 +389,7 @@ def test_any_byte_of_a_templated_request_may_be_corrupt(client, body, sequences)
     assert client.damaged.command("validate", "c")["valid"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_fast_path_respects_chunk_ownership():
     with ShardedCluster(shards=2) as cluster, MongoClient(cluster.uri) as routed:
         admin, things = routed.admin, routed.owned.c
@@ -407,7 +407,7 @@ def test_the_fast_path_respects_chunk_ownership():
             assert things.distinct("_id") == list(range(40))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_connection_keeps_templates_for_many_collections(client):
     names = [f"c{number}" for number in range(30)]
     for name in names:

@@ -93,7 +93,7 @@ def test_forwarded_commands_are_counted(client: MongoClient[Doc], db: Any) -> No
     }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_forwarded_operation_is_killed_by_its_router_opid(
     client: MongoClient[Doc], db: Any
 ) -> None:

@@ -367,7 +367,7 @@ def test_text_needs_its_index(db: Db) -> None:
     assert code_of(lambda: list(db.none.find({"$text": {"$search": "b"}}))) == 27
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_all_survive_a_restart(fresh_server: Any) -> None:
     with MongoClient(fresh_server.uri) as client:
         db = client.kept

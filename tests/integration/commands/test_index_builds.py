@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def test_concurrent_requests_build_one_index(db: Any) -> None:

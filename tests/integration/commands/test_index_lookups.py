@@ -110,7 +110,7 @@ def test_find(things, options):
     assert_same(things, lambda spec: {"find": "c", "filter": spec, **options}, rounds=10)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "stages",
     [
@@ -188,7 +188,7 @@ def test_unusual_conditions_beside_an_id(things, condition):
     assert run({"_id": 1} | condition, {}) == run({"_id": 1} | condition, GENERAL)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_lookup_follows_changes_to_the_indexes(things):
     def check(expected):
         for _ in range(20):
@@ -210,7 +210,7 @@ def test_a_lookup_follows_changes_to_the_indexes(things):
     check(["x", "y"])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_hidden_index_has_no_lookup(things):
     def accesses():
         (stats,) = things.aggregate([{"$indexStats": {}}, {"$match": {"name": "tags_1"}}])
@@ -229,7 +229,7 @@ def test_the_largest_skip(things):
         assert not list(things.find({"a": 1}, skip=2**63 - 1))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_sorted_find_and_modify_takes_documents_in_order(things):
     things.update_many({"n": {"$lt": 40}}, {"$set": {"b": "new"}})
     before = fast_requests(things)

@@ -66,7 +66,7 @@ WRONG: list[tuple[dict[str, Any], int]] = [
 ]  # fmt: skip
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_invalid_changes_do_not_reach_the_log(fresh_server: Server) -> None:
     with MongoClient[dict[str, Any]](fresh_server.uri) as client:
         client.db.c.create_index("d", name="d_1", expireAfterSeconds=5)
@@ -204,7 +204,7 @@ def test_index_stats_count_uses(db: Db) -> None:
     assert "building" not in stats["a_1"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_build_shows_its_progress_and_lets_others_work(
     client: MongoClient[dict[str, Any]], db: Db
 ) -> None:
@@ -238,7 +238,7 @@ def test_a_build_shows_its_progress_and_lets_others_work(
     assert db.command("validate", "big")["valid"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_build_can_be_timed_out(db: Db) -> None:
     words = " ".join(f"word{n}" for n in range(100))
     db.big.insert_many([{"text": words} for _ in range(1500)])

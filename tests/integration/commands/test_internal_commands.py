@@ -80,7 +80,7 @@ def raw_keyed(keyed: Server) -> Iterator[RawClient]:
     client.close()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_clients_cannot_run_internal_commands(raw: RawClient) -> None:
     commands = internal(MEMBER_COMMANDS)
     assert len(commands) > 20
@@ -93,7 +93,7 @@ def test_clients_cannot_run_internal_commands(raw: RawClient) -> None:
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_clients_cannot_run_internal_config_server_commands(raw_keyed: RawClient) -> None:
     commands = internal(CONFIG_COMMANDS)
     codes = {next(iter(command)): raw_keyed.command(command).get("code") for command in commands}

@@ -148,7 +148,7 @@ CURSORS: dict[str, Doc] = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["killCursors", "drop", "renameCollection"])
 @pytest.mark.parametrize("name", list(CURSORS))
 def test_killing_a_cursor_interrupts_its_get_more(

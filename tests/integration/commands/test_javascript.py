@@ -32,7 +32,7 @@ def function(body: str, *args: Any) -> dict[str, Any]:
     return {"$function": {"body": body, "args": list(args), "lang": "js"}}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_find_with_where(things: Any) -> None:
     assert len(list(things.find({"$where": "this.a == 3"}))) == 60
     query = {"$where": "function() { return obj.a == 3; }", "_id": {"$gte": 100}}
@@ -90,7 +90,7 @@ def test_pipelines(things: Any) -> None:
         list(things.aggregate([{"$match": {"$where": "true"}}]))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["while (true) {}", "sleep(60000); return true"])
 def test_max_time_ends_a_script(things: Any, source: str) -> None:
     started = time.monotonic()
@@ -138,7 +138,7 @@ UPDATES: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("name", UPDATES)
 def test_a_script_in_an_update_may_take_its_time(db: Db, things: Any, name: str) -> None:
     db.command(UPDATES[name])
@@ -164,7 +164,7 @@ def test_a_script_that_is_explained_may_take_its_time(db: Db, things: Any, name:
     assert things.count_documents({"z": 1}) == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_update_that_calls_a_script_can_be_stopped(db: Db, things: Any) -> None:
     endless = [{"$set": {"z": function("function() { while (true) {} }")}}]
     command = {"update": "things", "updates": [{"q": {}, "u": endless, "multi": True}]}
@@ -172,7 +172,7 @@ def test_an_update_that_calls_a_script_can_be_stopped(db: Db, things: Any) -> No
     assert things.count_documents({"z": {"$exists": True}}) == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_each_increment_by_a_script_counts(things: Any) -> None:
     # Each script takes a while, so the document may have changed when it returns.
     add = [{"$set": {"n": function("function(n) { sleep(20); return (n || 0) + 1; }", "$n")}}]
@@ -187,7 +187,7 @@ def test_each_increment_by_a_script_counts(things: Any) -> None:
     assert things.find_one({"_id": 1})["n"] == 9
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_short_writes_do_not_starve_an_update_with_a_loop(things: Any) -> None:
     things.update_one({"_id": 1}, {"$set": {"a": [0] * 20_000}})
     added = {"$map": {"input": "$a", "in": {"$add": [{"$abs": "$$this"}, 1]}}}
@@ -210,7 +210,7 @@ def test_short_writes_do_not_starve_an_update_with_a_loop(things: Any) -> None:
     assert things.find_one({"_id": 1})["a"] == [1] * 20_000
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_record_that_changes_while_a_script_examines_it(
     client: MongoClient[dict[str, Any]], things: Any
 ) -> None:
@@ -284,7 +284,7 @@ def test_map_reduce_with_a_collation(db: Db) -> None:
     assert [row["value"] for row in reply["results"]] == [2.0, 1.0]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_map_reduce_into_collections(things: Any) -> None:
     db = things.database
     db.totals.insert_one({"_id": "old", "value": 1})
@@ -317,7 +317,7 @@ def test_map_reduce_errors(things: Any, options: dict[str, Any], code: int) -> N
     assert caught.value.code == code
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_noscripting(tmp_path: Path) -> None:
     with Server.up(tmp_path / "data", "--noscripting") as server, MongoClient(server.uri) as client:
         db = client.test
@@ -335,7 +335,7 @@ def test_noscripting(tmp_path: Path) -> None:
         assert options["security"] == {"javascriptEnabled": False}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_limit_bounds_the_documents_examined(member_db: Db) -> None:
     member_db.things.insert_many({"_id": i} for i in range(600))
     counting = "seen = typeof seen === 'number' ? seen + 1 : 1; if (seen > 7) throw 'more'; true"
@@ -345,7 +345,6 @@ def test_a_limit_bounds_the_documents_examined(member_db: Db) -> None:
     assert member_db.things.find_one({"$where": "this._id == 500"}) == {"_id": 500}
 
 
-@pytest.mark.slow
 def test_map_reduce_reduces_a_single_value(db):
     db.c.insert_many([{"k": 1, "v": 1}, {"k": 1, "v": 2}, {"k": 2, "v": 6}])
     reply = db.command(

@@ -44,7 +44,7 @@ def numbers(big: Coll) -> Coll:
     return coll
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "batch_size", [0, *(pytest.param(size, marks=pytest.mark.long) for size in (2, 1000))]
 )
@@ -61,7 +61,7 @@ def test_no_document_is_lost_between_large_batches(
         assert [row["_id"] for row in rows] == list(range(COUNT))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_result_no_reply_can_hold_is_an_error(big: Coll) -> None:
     with pytest.raises(OperationFailure) as caught:
         big.aggregate(
@@ -96,7 +96,7 @@ def test_others_are_served_while_a_result_explodes(numbers: Coll, server: Server
     assert served >= 8, "the server stood still while it encoded a whole batch"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_time_limit_holds_for_all_batches_together(numbers: Coll) -> None:
     # Each batch takes far less than the limit, and all of them far more.
     repeated = [{"$set": {"copy": {"$range": [0, 1000]}}}, {"$unwind": "$copy"}, *EXPLODE]
@@ -145,7 +145,7 @@ def test_a_result_that_repeats_a_value_is_refused(big: Coll, count: int, code: i
     assert codes == dict.fromkeys(commands, code)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "stage",
     [

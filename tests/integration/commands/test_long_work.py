@@ -11,7 +11,7 @@ STEPS = {"$map": {"input": {"$range": [0, {"$add": ["$$this", 300]}]}, "in": {"$
 LONG_LOOP = {"$size": {"$filter": {"input": {"$range": [0, 900]}, "cond": {"$size": STEPS}}}}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [
@@ -30,7 +30,7 @@ def test_a_long_loop_in_let_pauses(command):
     on_deployment(scenario, shards=2)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("scripting", [False, True])
 @pytest.mark.parametrize("kind", ["count", "updateMany", "updateOne"])
 def test_a_slow_filter_ends_although_its_document_keeps_changing(kind, scripting):
@@ -58,7 +58,7 @@ def test_a_slow_filter_ends_although_its_document_keeps_changing(kind, scripting
     on_deployment(scenario, scripting=scripting)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(("change", "matches"), [({"views": 1}, 1), ({"votes": -199_999}, 0)])
 @pytest.mark.parametrize("multi", [False, True])
 def test_a_slow_filter_is_repeated_only_for_a_field_that_it_reads(multi, change, matches):
@@ -83,7 +83,7 @@ def test_a_slow_filter_is_repeated_only_for_a_field_that_it_reads(multi, change,
     on_deployment(scenario, scripting=True)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_statements_of_a_large_batch_are_prepared():
     updates = [
         {"q": {"k": n}, "u": {"$set": {"text": "x" * 500}}, "upsert": True} for n in range(600)

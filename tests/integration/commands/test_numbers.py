@@ -138,7 +138,7 @@ def requests(command: Command, db: str) -> list[Doc]:
     return [{**base, **required, name: number} for name in names for number in ODD]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("table", [ROUTER_COMMANDS, MEMBER_COMMANDS], ids=["router", "member"])
 def test_no_number_is_an_internal_error(
     table: CommandTable, server: Server, member_server: Server

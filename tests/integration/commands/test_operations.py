@@ -33,7 +33,7 @@ def test_db_hash_is_md5_over_documents_by_id(member_db: Any) -> None:
     assert list(only["collections"]) == ["ring"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_db_hash_distinguishes_different_data(member_db: Any) -> None:
     for n in range(600):
         member_db.a.insert_one({"_id": n})
@@ -45,7 +45,7 @@ def test_db_hash_distinguishes_different_data(member_db: Any) -> None:
     assert second["a"] == second["b"] == first["a"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_lock_holds_writes_back(member_client: Any, member_db: Any) -> None:
     member_db.c.insert_one({"_id": 0})
     admin = member_client.admin
@@ -81,7 +81,7 @@ def test_a_lock_holds_writes_back(member_client: Any, member_db: Any) -> None:
     assert caught.value.code == 20
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_router_locks_all_its_shards(db: Any) -> None:
     admin = db.client.admin
     db.c.insert_one({"_id": 0})
@@ -178,7 +178,7 @@ def test_current_op_filters_and_truncates(member_client: Any) -> None:
     assert caught.value.code == 73
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_current_op_lists_each_waiting_hello(server: Server, client: Any) -> None:
     def monitors() -> int:
         match = {"appName": "monitored", "command.hello": 1, "command.maxAwaitTimeMS": 10_000}

@@ -73,7 +73,7 @@ def history(db, seed, name, padding):
     return [bson.encode(one).replace(name.encode(), b"name") for one in seen]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", sample(range(8), 1))
 def test_same_replies_documents_and_events(db, seed):
     padding = "x" * (300_000 if seed % 3 == 1 else 10_000)  # the larger one is written in slices

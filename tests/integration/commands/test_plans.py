@@ -193,7 +193,7 @@ def test_stages(orders: Any, command: Any, expected: list[str]) -> None:
     assert names(ran["executionStages"])[-len(expected) :] == expected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_sort_beyond_its_memory_goes_to_disk(tmp_path: Path) -> None:
     dbpath = tmp_path / "member"
     member = Server(["shardsvr", "--dbpath", str(dbpath)], dbpath)
@@ -284,7 +284,7 @@ def test_the_order_of_fields_is_no_part_of_a_shape(member_db: Any) -> None:
     assert len({plan["queryPlanner"]["planCacheShapeHash"] for plan in plans}) == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_skip_scans_are_off_unless_enabled(member_db: Any) -> None:
     member_db.c.insert_many([{"s": n % 3, "t": n} for n in range(1000)])
     member_db.c.create_index([("s", 1), ("t", 1)])

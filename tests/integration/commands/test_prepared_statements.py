@@ -289,7 +289,7 @@ def disable(client, names):
     client.admin.command("setParameter", 1, disabledOptimizations=sorted(names))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", sample(range(SEEDS)))
 def test_a_history_has_the_same_answers_without_optimizations(server, seed):
     with MongoClient(server.uri, maxPoolSize=1) as client:
@@ -302,7 +302,7 @@ def test_a_history_has_the_same_answers_without_optimizations(server, seed):
         assert uses(client)["preparedStatements"] > before["preparedStatements"] + 50
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", sample(range(SEEDS // 2)))
 def test_a_history_has_the_same_answers_through_a_router(seed):
     with ShardedCluster(2) as cluster, ExitStack() as stack:

@@ -50,7 +50,7 @@ def test_log_rotate(tmp_path: Path) -> None:
         assert any("Waiting for connections" in f.read_text() for f in tmp_path.glob("psdb.log.*"))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_get_log_reports_service_and_connection(fresh_server: Server) -> None:
     """In one process, too: the members are `S`, the router is `R`."""
     with MongoClient(fresh_server.uri) as client:
@@ -64,7 +64,7 @@ def test_get_log_reports_service_and_connection(fresh_server: Server) -> None:
     assert any("Access control is not enabled" in line for line in warnings)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_kill_all_sessions_closes_their_cursors(fresh_server: Server) -> None:
     with MongoClient(fresh_server.uri) as client, MongoClient(fresh_server.uri) as other:
         client.test.c.insert_many({"_id": n} for n in range(10))
@@ -154,7 +154,7 @@ def test_old_spellings_of_commands(db: Any) -> None:
         db.client.admin.command("moveprimary", db.name)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_router_counts_cursors_that_live_on_shards(fresh_server: Server) -> None:
     with MongoClient(fresh_server.uri) as client:
         client.test.c.insert_many({} for _ in range(5))

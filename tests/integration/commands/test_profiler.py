@@ -179,7 +179,7 @@ def test_top_counts_and_times(member_client: Any, member_db: Any) -> None:
     assert row["total"]["time"] == row["readLock"]["time"] + row["writeLock"]["time"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_router_does_not_profile(mongos: Any) -> None:
     db = mongos.test
     assert db.command("profile", -1)["was"] == 0
@@ -209,7 +209,7 @@ def test_a_level_for_all_databases(tmp_path: Path) -> None:
         assert parsed["operationProfiling"] == {"mode": "all"}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_database_may_have_another_level_than_the_others(tmp_path: Path) -> None:
     dbpath = tmp_path / "data"
     flags = ["shardsvr", "--dbpath", str(dbpath), "--profile", "1", "--slowms", "0"]
@@ -223,7 +223,7 @@ def test_a_database_may_have_another_level_than_the_others(tmp_path: Path) -> No
         assert client.a.command("profile", -1)["was"] == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_count_of_all_documents_has_a_plan_summary(profiled: Any) -> None:
     assert profiled.things.estimated_document_count() == 100
     (entry,) = profiled["system.profile"].find({"command.count": "things"})

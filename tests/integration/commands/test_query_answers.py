@@ -85,7 +85,7 @@ def test_replies_match_mongodb(name: str, request: pytest.FixtureRequest) -> Non
         assert as_json(summary(reply)) == expected, (row, reply)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_document_whose_shard_key_is_max_key_migrates(router: in_process.Target) -> None:
     """MongoDB leaves this document behind, so there is no recorded answer."""
     client = router.client(0)

@@ -251,7 +251,7 @@ def test_refused(own: Client) -> None:
     assert caught.value.code == 13
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_they_outlive_a_restart(tmp_path: Path) -> None:
     with Server.up(tmp_path / "data") as server, MongoClient(server.uri) as client:
         put(client, FIND, {"reject": True})
@@ -262,7 +262,7 @@ def test_they_outlive_a_restart(tmp_path: Path) -> None:
         assert caught.value.code == 411
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_they_reach_a_shard_that_joins(tmp_path: Path) -> None:
     def member(name, *role):
         return Server([*role, "--dbpath", str(tmp_path / name)], tmp_path / name)

@@ -42,8 +42,7 @@ def test_join_values_are_not_operators(db):
     assert joined(db, localField="v", foreignField="v") == [[each] for each in documents]
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_slow_script_in_a_sub_pipeline_is_not_interrupted(db):
     db.c.insert_one({"_id": 1})
     db.f.insert_one({"_id": 1})
@@ -53,7 +52,7 @@ def test_a_slow_script_in_a_sub_pipeline_is_not_interrupted(db):
     assert found == [[{"_id": 1, "r": "x"}]]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("key", [{"a.0": 1}, {"a.0.0": 1}, {"a.0.x": 1}, {"$**": 1}])
 def test_an_index_on_an_array_position_finds_nested_elements(db, key):
     values = ([[1, 2], [3]], [[[2]]], [[{"x": 2}]], [{"x": [2]}], {"0": [2]}, [2])

@@ -32,7 +32,7 @@ def test_compact_frees_the_file(member_client: Any, member_db: Any) -> None:
     assert caught.value.code == 26
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_compacted_data_survive_a_restart(tmp_path: Path) -> None:
     server = Server(["shardsvr", "--dbpath", str(tmp_path / "data")], tmp_path / "data")
     with server, MongoClient(server.uri) as client:
@@ -74,7 +74,7 @@ def test_convert_to_capped(db: Any) -> None:
         assert caught.value.code == code
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_writes_wait_for_a_conversion_and_are_not_lost(db: Any) -> None:
     db.c.insert_many({"_id": n} for n in range(3000))
     stop, written = threading.Event(), []
@@ -166,7 +166,7 @@ def test_a_router_rejects_member_only_commands(
     assert caught.value.code == code
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_sharded_collections_are_not_made_capped(client: Any, db: Any) -> None:
     client.admin.command("shardCollection", db.c.full_name, key={"_id": 1})
     with pytest.raises(OperationFailure) as caught:

@@ -10,8 +10,6 @@ from pymongo.read_preferences import Secondary
 
 from e2e.cluster.up import Cluster
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(params=["db", "member_db"])
 def database(request):
@@ -96,7 +94,7 @@ def test_a_routed_bulk_write_obeys_the_rules_of_transactions(db, ns):
         assert client[name][collection].find_one("f") is None
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_map_reduce_follows_the_read_preference_unless_it_writes(tmp_path):
     def scanned_by_primary(out):
         def scanned():

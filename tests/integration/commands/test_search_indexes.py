@@ -169,7 +169,7 @@ def test_indexes_follow_a_rename_to_another_database(db: Any, c: Any) -> None:
     db.client.drop_database(moved.database)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_cursor_skips_deleted_documents_and_ends_with_its_collection(c: Any) -> None:
     c.insert_many({"_id": n, "v": [-1, 1 / n, 0, 0]} for n in range(4, 1000))
     cursors = [c.aggregate([nearest(EAST, 1000)], batchSize=2) for _ in range(2)]
@@ -225,7 +225,6 @@ def test_explain_traces_documents(db: Any, c: Any) -> None:
     }
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_search_can_be_disabled_without_losing_indexes(tmp_path: Path) -> None:
     with Server.up(tmp_path) as server, MongoClient(server.uri) as client:
@@ -251,7 +250,6 @@ def test_search_can_be_disabled_without_losing_indexes(tmp_path: Path) -> None:
         assert ids(client.db.c, nearest(EAST)) == [2, 3]
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_a_build_reports_progress_while_other_commands_run(member_db: Any) -> None:
     rng, c = random.Random(1), member_db.c
@@ -268,7 +266,6 @@ def test_a_build_reports_progress_while_other_commands_run(member_db: Any) -> No
     assert rows[0]["progress"]["total"] == 15_000
 
 
-@pytest.mark.slow
 def test_creating_an_equal_search_index_changes_nothing(db):
     def create(dimensions):
         field = {"type": "vector", "path": "e", "numDimensions": dimensions, "similarity": "cosine"}

@@ -14,7 +14,7 @@ from support.search_kit import Doc, matching
 from support.servers import Server
 from support.stall_kit import Deployment, on_deployment
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def analyzed_by(*analyzers: Doc) -> Doc:

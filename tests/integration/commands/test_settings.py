@@ -88,7 +88,7 @@ def test_cluster_parameters(own: Any) -> None:
     assert "clusterParameterTime" in row
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_default_time_limit_of_reads_is_honoured(own: Any) -> None:
     own.test.many.insert_many({"_id": n, "text": f"{n:050}"} for n in range(20_000))
     slow = {"text": {"$regex": "9.*8.*7.*x"}}
@@ -105,7 +105,7 @@ def test_the_default_time_limit_of_reads_is_honoured(own: Any) -> None:
     assert list(own.test.many.find(slow)) == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_user_write_block(own: Any) -> None:
     own.test.blocked.insert_one({"_id": 1})
     own.admin.command("setUserWriteBlockMode", 1, **{"global": True})

@@ -14,16 +14,12 @@ from psdb_base.encoding.bson_codec import decode, encode
 from psdb_server.dispatch.templates import LEARN_EVERY
 from support.wire_kit import ExactClient, parse_exactly
 
-pytestmark = pytest.mark.slow
-
 TEXT = Path(__file__).with_name("spellings.txt").read_text("utf-8")
 SECTIONS = dict(part.strip().split("\n", 1) for part in f"\n{TEXT}".split("\n== ")[1:])
 READS = ("aggregate", "count", "distinct", "find")
 
 
-@pytest.fixture(
-    scope="module", params=["member", pytest.param("router", marks=pytest.mark.workload)]
-)
+@pytest.fixture(scope="module", params=["member", pytest.param("router", marks=pytest.mark.long)])
 def deployment(request):
     with Standalone() if request.param == "member" else ShardedCluster(2) as running:
         yield running

@@ -71,7 +71,6 @@ def step(client: MongoClient[Any], rng: random.Random) -> Any:
     return list(things.find({"_id": {"$gte": low}}).sort("_id", 1).limit(300))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1])
 @pytest.mark.long
 def test_results_do_not_depend_on_cache_indexes_or_restarts(tmp_path: Path, seed: int) -> None:

@@ -187,7 +187,7 @@ def test_out_to_a_time_series_collection(db: Any, weather: Any) -> None:
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_old_documents_expire(tmp_path: Path) -> None:
     data = tmp_path / "data"
     flags = ["--dbpath", str(data), "--setParameter", "ttlMonitorSleepSecs=1"]
@@ -212,7 +212,7 @@ def test_old_documents_expire(tmp_path: Path) -> None:
         wait_until(lambda: {name: ages(name) for name in kept} == kept)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_measurements_survive_a_restart(tmp_path: Path) -> None:
     data = tmp_path / "data"
     server = Server(["shardsvr", "--dbpath", str(data)], data)

@@ -84,7 +84,7 @@ def test_a_duplicate_within_a_batch_is_reported_at_its_position(db, duplicate):
     assert db.c.count_documents({}) == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("count", [10, 100])
 def test_batches_respect_the_write_intents_of_another_transaction(db, count):
     db.c.create_index("u", unique=True)

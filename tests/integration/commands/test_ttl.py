@@ -12,7 +12,7 @@ from pymongo import MongoClient
 from support.servers import Server
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_expired_documents_are_deleted(tmp_path: Path) -> None:
     flags = ("--setParameter", "ttlMonitorSleepSecs=1")
     with Server.up(tmp_path / "data", *flags) as server, MongoClient(server.uri) as client:

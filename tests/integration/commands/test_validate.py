@@ -19,7 +19,7 @@ def test_reported_counts(db: Any) -> None:
     assert {row["spec"]["name"]: row["valid"] for row in details} == {"_id_": True, "tags_1": True}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options", [{}, {"background": True}, pytest.param({"full": True}, marks=pytest.mark.long)]
 )

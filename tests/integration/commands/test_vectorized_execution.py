@@ -7,8 +7,6 @@ import pytest
 from support.errors import code_of
 from support.vectorized_kit import row_execution
 
-pytestmark = pytest.mark.slow
-
 COUNT = 1100
 
 
@@ -89,7 +87,7 @@ def test_many_results_of_an_index_scan(numbers, last):
     assert "$count" in last or report["vectorizedStages"][0]["vectorizedDocs"] == expected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_transaction_sees_its_own_writes_and_no_later_ones(db):
     numbers = db.c
     numbers.insert_many([{"_id": n, "a": n % 7} for n in range(COUNT)])

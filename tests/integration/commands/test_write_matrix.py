@@ -9,7 +9,7 @@ import pytest
 from e2e.cluster.up import Cluster
 from integration.commands.write_matrix import CONDITIONS, columns, rows
 
-pytestmark = [pytest.mark.slow, pytest.mark.workload]
+pytestmark = pytest.mark.long
 
 UNRECORDED = "10210"
 """A malformed `system.js` ended `mapReduce` in the recording, so `$merge` has the outcome."""

@@ -41,7 +41,7 @@ def coll(client: MongoClient[dict[str, Any]]) -> Coll:
     return found
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_racing_upserts_of_a_unique_key_all_count(coll: Coll, server: Server) -> None:
     """Each upsert is equality on the unique key: one inserts, the others then update."""
     coll.create_index("k", unique=True, sparse=True)

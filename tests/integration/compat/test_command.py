@@ -11,8 +11,6 @@ from psdb.compat.cases import DATABASE
 from psdb.compat.command import run
 from psdb.testing import Standalone
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def standalone():

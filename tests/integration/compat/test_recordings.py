@@ -12,7 +12,7 @@ from psdb.compat.runner import Runner
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
 from psdb_base.mongodb_versions import CHOICES, LATEST
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +45,7 @@ def is_error(answer):
     return any(answer.get(name) for name in ("error", "writeErrors", "nErrors"))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("area", recordings.areas())
 def test_a_replica_set(replica_set, area):
     check(replica_set, area)
@@ -70,7 +70,7 @@ def test_a_standalone_server():
 @pytest.mark.parametrize(
     ("kind", "size"),
     [
-        pytest.param(ReplicaSet, 1, marks=pytest.mark.workload),
+        pytest.param(ReplicaSet, 1, marks=pytest.mark.long),
         pytest.param(ShardedCluster, 2, marks=pytest.mark.long),
     ],
 )

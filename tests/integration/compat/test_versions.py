@@ -215,7 +215,6 @@ def test_text_cannot_follow_the_equality_of_a_join(versioned):
     assert outcome(db, aggregate({"$lookup": join})) is OK
 
 
-@pytest.mark.slow
 def test_null_joins_undefined_before_8_0(versioned):
     position, db = versioned
     values = [{"v": UNDEFINED}, {"v": None}, {}, {"v": []}, {"v": [UNDEFINED, 1]}]
@@ -241,7 +240,7 @@ def test_a_missing_collection_has_no_plans(versioned):
     assert shard["allPlans"] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("position", range(2))
 def test_the_restrictions_of_a_7_0_cluster(position):
     with ShardedCluster(mongodb_version=VERSIONS[position]) as cluster:
@@ -335,7 +334,7 @@ def test_the_answers_differ(versioned):
         db.nulls.create_index("v")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_stored_definitions_work_under_any_version(tmp_path):
     with psdb.open(tmp_path) as client:
         client.t.create_collection("c", validator={"$expr": {"$eq": [SIGMOID, 0.5]}})
@@ -349,7 +348,7 @@ def test_stored_definitions_work_under_any_version(tmp_path):
         assert outcome(client.t, computing(SIGMOID)) == 168
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_7_0_needs_the_shard_key():
     with ShardedCluster(mongodb_version="7.0", users=["root:secret:root"]) as cluster:
         client, change = cluster.client(), {"$set": {"x": 1}}
@@ -384,7 +383,7 @@ def test_7_0_needs_the_shard_key():
             assert code_of(c.aggregate, join, session=session) == 28769
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_8_0_ignores_the_sort_of_an_update_without_the_shard_key():
     with ShardedCluster(mongodb_version="8.0") as cluster:
         db = cluster.client().t
@@ -400,7 +399,7 @@ def test_other_versions_are_refused():
     assert "8.3" in run_psdb("up", "--mongodb-version", "6.0").stderr
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_launcher_takes_the_version_from_the_environment(tmp_path, monkeypatch):
     monkeypatch.setenv("PSDB_MONGODB_VERSION", "8.0")
     banner = subprocess.check_output([sys.executable, "-m", "psdb.mongod", "mongod", "--version"])
@@ -414,7 +413,7 @@ def in_window(function, field):
     return {"$setWindowFields": {"sortBy": {field: 1}, "output": {"x": function}}}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_optimizations_are_used_and_keep_the_answers_of_a_version(versioned):
     _, db = versioned
     values = [{"v": None}, {}, {"v": UNDEFINED}, {"v": 1}]

@@ -32,7 +32,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     running.close()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("key", CASES)
 def test_history(key: str, request: pytest.FixtureRequest) -> None:
     port = request.getfixturevalue(key.partition("/")[0])

@@ -38,7 +38,6 @@ def compare(client, kind, column):
 
 
 @pytest.mark.sweep
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_generated_entries(client, kind):
     compare(client, kind, -1)

@@ -103,7 +103,7 @@ def test_step_down_interrupts_only_operations_awaiting_a_commit(tmp_path: Path) 
     asyncio.run(main())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_shutdown_interrupts_all_operations(tmp_path: Path) -> None:
     async def main() -> None:
         primary, other = await begin(tmp_path)
@@ -127,7 +127,7 @@ def test_shutdown_interrupts_all_operations(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_write_concern_wait_is_interrupted_too(tmp_path: Path) -> None:
     """The write is committed, but its write concern is not yet satisfied."""
 

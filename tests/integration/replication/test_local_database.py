@@ -17,8 +17,6 @@ from support.errors import code_of
 from support.replication_kit import Replicas
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def replicas(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Replicas]:

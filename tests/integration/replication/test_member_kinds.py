@@ -71,8 +71,7 @@ def test_config_servers_have_neither_kind(fields):
         ReplSetConfig.parse({"_id": "rs", "configsvr": True, "members": rows})
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_replies_describe_each_kind():
     with ReplicaSet(4, member_config=[{}, {}, ARBITER, {**DELAYED, "votes": 0}]) as servers:
         one, two, arbiter, delayed = servers.members
@@ -114,7 +113,7 @@ def test_the_replies_describe_each_kind():
         assert run_psdb("ping", "--ready", arbiter).returncode == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_majority_writes_survive_the_loss_of_each_data_member_in_turn():
     with ReplicaSet(member_config=[{}, {}, ARBITER]) as servers:
         (secondary,) = servers.secondaries
@@ -130,7 +129,7 @@ def test_majority_writes_survive_the_loss_of_each_data_member_in_turn():
         items.insert_one({"_id": 200})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_shards_with_both_kinds_migrate_a_chunk_while_a_member_is_down():
     kinds = [{}, {}, ARBITER, {**DELAYED, "votes": 0}]
     with ShardedCluster(2, 4, member_config=kinds) as servers:
@@ -161,7 +160,7 @@ def start_members(stack, tmp_path, count, *flags):
     ]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_with_authentication_only_the_localhost_exception_reaches_an_arbiter(tmp_path):
     (key := tmp_path / "key").write_text("asharedsecret")
     key.chmod(0o600)
@@ -197,7 +196,7 @@ def test_with_authentication_only_the_localhost_exception_reaches_an_arbiter(tmp
         assert (refused.returncode, "belongs to an arbiter" in refused.stderr) == (1, True)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_name_in_the_tls_handshake_selects_the_horizon(tmp_path):
     authority = Authority.new(tmp_path)
     flags = ["--tlsMode", "requireTLS", "--tlsCAFile", authority.file]
@@ -219,7 +218,7 @@ def test_the_name_in_the_tls_handshake_selects_the_horizon(tmp_path):
             ]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_resized_oplog_is_reported_and_keeps_its_size(tmp_path):
     with ExitStack() as stack:
         (server,) = start_members(stack, tmp_path, 1)

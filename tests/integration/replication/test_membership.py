@@ -66,7 +66,7 @@ def test_a_set_grows_loses_a_data_directory_and_shrinks(tmp_path: Path) -> None:
         assert replicas.direct(0).admin.command("hello")["hosts"] == replicas.hosts[:2]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_invalid_configurations_do_not_initiate_a_set(tmp_path: Path) -> None:
     with Replicas(tmp_path, 2) as replicas:
         admin = replicas.direct(0).admin
@@ -87,7 +87,7 @@ def test_invalid_configurations_do_not_initiate_a_set(tmp_path: Path) -> None:
         replicas.initiate()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_standalone_becomes_a_set_and_stays_one(tmp_path: Path) -> None:
     replicas = Replicas(tmp_path, 2)
     member = replicas.members[0]

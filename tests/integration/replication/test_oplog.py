@@ -91,7 +91,7 @@ def test_a_transaction_is_one_entry(source: Client) -> None:
     assert [one["op"] for one in entry["o"]["applyOps"]] == ["i", "u"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_log_is_read_as_far_back_as_it_reaches(source: Client) -> None:
     things = source.far.things
     things.insert_one({"_id": "first"})
@@ -102,7 +102,7 @@ def test_the_log_is_read_as_far_back_as_it_reaches(source: Client) -> None:
     things.drop()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("direction", [1, -1])
 def test_a_cursor_reads_past_the_end_of_a_slice(source: Client, direction: int) -> None:
     things, start = source.sliced[f"things{direction}"], newest(source)
@@ -114,7 +114,7 @@ def test_a_cursor_reads_past_the_end_of_a_slice(source: Client, direction: int) 
         assert [entry["o"]["_id"] for entry in cursor] == list(range(600))[::direction]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_tailing_returns_each_entry_once(source: Client) -> None:
     things = source.tailed.things
     tail = (
@@ -199,7 +199,7 @@ def apply(entry: dict[str, Any], client: Client) -> None:
         client.admin.command(SON(applyOps=[plain]))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_oplog_applied_elsewhere_makes_the_same_database(source: Client, target: Client) -> None:
     start = newest(source)
     db = source.replayed
@@ -245,7 +245,7 @@ def large_transaction(db: Db) -> list[dict[str, Any]]:
     return list(oplog(db.client).find({"ts": {"$gt": start}, "op": "c"}))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_large_transaction_has_linked_entries(source: Client) -> None:
     *_, first, last = large_transaction(source.linked)
     assert [len(entry["o"].pop("applyOps")) for entry in (first, last)] == [8, 2]

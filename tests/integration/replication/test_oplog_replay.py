@@ -147,7 +147,7 @@ def test_measurements_that_share_an_id_are_replayed_onto_any_later_state(source,
         assert content(copy) == content(series)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_update_of_a_large_measurement_fits_in_an_entry(source, target):
     series, copy = (one.shop.create_collection("s", timeseries=SERIES) for one in (source, target))
     for one in (series, copy):

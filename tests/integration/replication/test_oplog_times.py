@@ -52,7 +52,6 @@ def events(client, count, **start):
         return list(itertools.islice(stream, count))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", WRITES)
 def test_all_times_of_a_write_agree(client, db, name):
     (write, count), start = WRITES[name], newest(client)
@@ -89,7 +88,6 @@ def test_a_snapshot_at_the_time_of_an_entry_includes_it(client, db):
     assert [count_at(db, Timestamp(time.time, time.inc - n), {}) for n in (1, 0)] == [21, 24]
 
 
-@pytest.mark.slow
 def test_the_shortcuts_change_no_answer(client, db):
     start = newest(client)
     for write, _ in WRITES.values():

@@ -14,7 +14,7 @@ from pymongo.errors import AutoReconnect, OperationFailure, PyMongoError
 from support.replication_kit import Replicas
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 WRITERS = 4
 ELECTION_SECONDS = 20

@@ -26,7 +26,7 @@ from psdb_wire.server import Server
 from psdb_world.real import real_world
 from support.replication_kit import free_ports
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 OPTIONS = StoreOptions(
     segment_bytes=16 * 1024,

@@ -40,7 +40,7 @@ def test_a_single_member_logs_why_it_stepped_down(tmp_path: Path, how: str) -> N
     asyncio.run(main())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_leadership_transfer_logs_its_target(tmp_path: Path) -> None:
     async def main() -> None:
         primary, other = await begin(tmp_path)

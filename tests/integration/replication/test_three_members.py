@@ -52,7 +52,7 @@ def _secondary(replicas: Replicas) -> int:
     return next(number for number in range(3) if number != primary)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_hello_describes_the_set(replicas: Replicas) -> None:
     primary = replicas.primary()
     reply = replicas.direct(primary).admin.command("hello")
@@ -87,7 +87,7 @@ def test_a_secondary_steps_up(replicas: Replicas) -> None:
     replicas.client(w=3).t.stepping.insert_one({})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_every_member_has_writes_acknowledged_by_all(replicas: Replicas) -> None:
     client = replicas.client(w=3)
     client.t.all.insert_many([{"_id": number} for number in range(500)])
@@ -102,7 +102,7 @@ def test_every_member_has_writes_acknowledged_by_all(replicas: Replicas) -> None
         assert list(there.index_information()) == ["_id_", "x_1"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_secondary_allows_secondary_reads_and_never_writes(replicas: Replicas) -> None:
     replicas.client(w=3).t.reads.insert_one({"_id": 1})
     connection = replicas.direct(_secondary(replicas))
@@ -122,7 +122,7 @@ def test_a_secondary_allows_secondary_reads_and_never_writes(replicas: Replicas)
     assert caught.value.details["code"] == 10107  # type: ignore[index]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_write_concerns(replicas: Replicas) -> None:
     collection = replicas.client().t.concerns
     for w in (1, 2, 3, "majority"):
@@ -133,7 +133,7 @@ def test_write_concerns(replicas: Replicas) -> None:
         assert caught.value.code == code
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_status_lists_the_members(replicas: Replicas) -> None:
     status = replicas.direct(replicas.primary()).admin.command("replSetGetStatus")
     assert status["set"] == "rs0"
@@ -150,7 +150,7 @@ def _states(replicas: Replicas) -> list[str]:
     return sorted(row["stateStr"] for row in status["members"])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "code"),
     [
@@ -175,7 +175,7 @@ def test_bad_configurations_are_refused(
     assert caught.value.code == 23
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_step_down_elects_another_member(replicas: Replicas) -> None:
     before = replicas.primary()
     client = replicas.client()
@@ -186,7 +186,7 @@ def test_step_down_elects_another_member(replicas: Replicas) -> None:
     assert client.t.steps.count_documents({}) == 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_killed_primary_is_replaced_quickly_and_loses_no_write(replicas: Replicas) -> None:
     client = replicas.client()
     collection = client.t.kills
@@ -201,7 +201,7 @@ def test_a_killed_primary_is_replaced_quickly_and_loses_no_write(replicas: Repli
     wait_until(replicas.settled)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_restart_of_all_keeps_everything(tmp_path: Path) -> None:
     with Replicas(tmp_path, 3) as replicas:
         replicas.initiate()
@@ -216,7 +216,7 @@ def test_a_restart_of_all_keeps_everything(tmp_path: Path) -> None:
         client.t.c.insert_one({"_id": 100})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_session_reads_its_own_writes_on_secondaries(replicas: Replicas) -> None:
     client = replicas.client(readPreference="secondary")
     with client.start_session(causal_consistency=True) as session:
@@ -239,7 +239,7 @@ def _ahead(time: Timestamp | None) -> Timestamp:
     return Timestamp(time.time, time.inc + 1000)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_reads_at_majority_and_linearizable(replicas: Replicas) -> None:
     collection = replicas.client().t.levels
     collection.insert_many([{"_id": number} for number in range(300)])
@@ -258,7 +258,7 @@ def test_reads_at_majority_and_linearizable(replicas: Replicas) -> None:
     assert caught.value.details["code"] == 10107  # type: ignore[index]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_unreplicated_writes_are_not_acknowledged_or_majority_read(replicas: Replicas) -> None:
     """Without replication, a write times out and a majority read returns committed data."""
     primary = replicas.primary()
@@ -306,7 +306,7 @@ def test_unreplicated_writes_are_not_acknowledged_or_majority_read(replicas: Rep
     assert {row["_id"] for row in collection.find()} >= {"committed", "not applied", "last"}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_primary_serves_majority_reads_from_its_commit_point(replicas: Replicas) -> None:
     """Without replication, `local` returns new writes and `majority` only committed ones."""
     primary = replicas.primary()
@@ -380,7 +380,7 @@ def _batch(reply: dict[str, Any]) -> list[Any]:
     return rows
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_oplog_can_be_read_and_tailed_on_every_member(replicas: Replicas) -> None:
     collection = replicas.client(w=3).t.logged
     collection.insert_one({"_id": 1, "text": "x" * 200, "n": 1})
@@ -406,7 +406,7 @@ def test_the_oplog_can_be_read_and_tailed_on_every_member(replicas: Replicas) ->
             client.local["oplog.rs"].insert_one({})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_retryable_statements_take_effect_once(replicas: Replicas) -> None:
     client = replicas.client()
     client.t.counters.insert_one({"_id": 1, "n": 0})
@@ -425,7 +425,7 @@ def test_retryable_statements_take_effect_once(replicas: Replicas) -> None:
     assert client.t.counters.find_one() == {"_id": 1, "n": 1}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_hello_waits_for_a_change(replicas: Replicas) -> None:
     primary = replicas.primary()
     admin = replicas.direct(primary).admin
@@ -438,7 +438,7 @@ def test_hello_waits_for_a_change(replicas: Replicas) -> None:
     assert reply["isWritablePrimary"] is False
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_every_member_knows_the_shard_it_belongs_to(replicas: Replicas) -> None:
     admins = [replicas.direct(number).admin for number in range(3)]
 

@@ -9,7 +9,7 @@ import pytest
 from support.errors import code_of
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_index_without_the_collections_collation_has_none_anywhere(db: Any) -> None:
     db.create_collection("c", collation={"locale": "en", "strength": 2})
     db.c.create_index("own", name="own", collation={"locale": "simple"})

@@ -138,7 +138,7 @@ def test_a_hashed_collection_is_distributed_immediately(db: Any) -> None:
     assert plan["queryPlanner"]["winningPlan"]["stage"] == "SINGLE_SHARD"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_two_routers_learn_of_changes(sharded: Any, db: Any) -> None:
     first, second = sharded.clients
     ns = f"{db.name}.c"
@@ -241,7 +241,7 @@ def test_writes_that_need_the_key(db: Any) -> None:
     assert db.c.find_one_and_update({"v": 99}, {"$set": {"x": 1}}) is None
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_balancer_and_draining(sharded: Any, db: Any) -> None:
     client, ns = db.client, f"{db.name}.c"
     client.config.settings.update_one({"_id": "chunksize"}, {"$set": {"value": 1}}, upsert=True)
@@ -303,7 +303,7 @@ def test_query_settings_apply_to_the_whole_query(client: Any, db: Any) -> None:
         db.command(command)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_merging_stops_at_a_number_of_chunks(db: Any) -> None:
     client, ns = db.client, f"{db.name}.c"
     client.admin.command("shardCollection", ns, key={"k": 1})
@@ -465,7 +465,7 @@ def test_options_of_the_manual(db: Any) -> None:
     assert db.c.count_documents({"k": {"$gte": 0}}) == 10
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_now_is_one_time_on_all_shards(db: Any) -> None:
     ns = f"{db.name}.c"
     db.client.admin.command("shardCollection", ns, key={"_id": "hashed"})

@@ -34,7 +34,7 @@ def ids(collection: Any, query: dict[str, Any], **options: Any) -> list[int]:
     return sorted(row["_id"] for row in collection.find(query, **options))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_text_indexes_are_rebuilt_even_if_unique_terms_now_collide(old: Any) -> None:
     assert ids(old.text, {}) == [1, 2, 3, 4, 5, 6]
     for term, expected in {"universe": [1, 2], "even": [5, 6], "😀": [3], "word": []}.items():

@@ -108,7 +108,7 @@ async def one_round(cluster: LocalCluster, meter: Meter, split_at: int) -> dict[
     return found
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_costs_do_not_depend_on_the_chunk_count(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -127,7 +127,7 @@ def test_costs_do_not_depend_on_the_chunk_count(
     assert 0 < many["look"][1] < 3000
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["insert", "update"])
 def test_an_ordered_write_that_alternates_shards_has_linear_cost(tmp_path, monkeypatch, kind):
     """About every two statements become one command, and a retry repeats none of them."""

@@ -50,7 +50,7 @@ RACES: dict[str, tuple[list[Step], set[int]]] = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("race", RACES)
 def test_race(race: str, db: Any) -> None:
     steps, allowed = RACES[race]
@@ -62,7 +62,7 @@ def test_race(race: str, db: Any) -> None:
         db.client.drop_database(db.name)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_failed_builds_keep_an_acknowledged_index(db: Any) -> None:
     for _ in range(ROUNDS):
         shard(db)

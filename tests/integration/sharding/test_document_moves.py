@@ -17,7 +17,7 @@ from pymongo.errors import DuplicateKeyError, OperationFailure
 
 from integration.sharding.conftest import Sharded
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 SET = {"$set": {"n": 7}}
 

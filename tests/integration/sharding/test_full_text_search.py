@@ -9,7 +9,7 @@ import pytest
 
 from support.full_text_kit import Doc, static, text
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 # The most common tag overall is not the most common one on any shard.
 DOCUMENTS = [

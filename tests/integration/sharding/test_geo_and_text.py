@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from pymongo import GEOSPHERE, TEXT
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 SCORE = {"s": {"$meta": "textScore"}}
 RED = {"$text": {"$search": "red"}}

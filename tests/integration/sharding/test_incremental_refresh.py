@@ -14,7 +14,7 @@ from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_shardsvr.sharding.ownership import Ownership
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 SHARDS = ("s0", "s1", "s2")
 ROW = {

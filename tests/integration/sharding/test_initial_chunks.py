@@ -95,7 +95,7 @@ def test_hashed_prefix_within_a_zone(db: Any, zones: Any) -> None:
     assert shard(db, HASHED_FIRST, presplitHashedZones=True, numInitialChunks=100) == (34, 34, 34)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_hashed_prefix_needs_one_whole_zone(db: Any, zones: Any) -> None:
     zones({"Z": ["shard2"]}, [("Z", WHOLE[0], {**WHOLE[1], "b": LOW})])
     refused(db, 31412, HASHED_FIRST, presplitHashedZones=True)
@@ -131,7 +131,7 @@ def test_hashed_suffix_within_zones(db: Any, zones: Any) -> None:
     assert shard(db, HASHED_SECOND, presplitHashedZones=True, numInitialChunks=1) == (4, 6, 3)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_hashed_suffix_by_default(db: Any, zones: Any) -> None:
     two_zones(zones, ["shard0"], ["shard0"])
     refused(db, 72, HASHED_SECOND, numInitialChunks=5)

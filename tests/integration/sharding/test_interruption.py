@@ -13,7 +13,7 @@ from support.errors import interruption_code
 from support.servers import RawClient
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 LONG = {
     "$reduce": {

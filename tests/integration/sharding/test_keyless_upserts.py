@@ -39,7 +39,7 @@ def test_insert_and_then_update(c: Any) -> None:
     assert list(c.find({"k": 15}, {"_id": 0})) == [{"k": 15, "x": 1, "y": 2}]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_missing_fields_of_the_key_are_null(c: Any) -> None:
     c.update_one({"x": 1}, {"$set": {"y": 1}}, upsert=True)
     assert c.count_documents({"k": None}) == 1
@@ -49,7 +49,7 @@ def test_missing_fields_of_the_key_are_null(c: Any) -> None:
     assert caught.value.code == 61
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_replacement_pipeline_and_generated_parts(c: Any) -> None:
     c.replace_one({"x": 1, "k": {"$gt": 3}}, {"k": 12, "z": 1}, upsert=True)
     assert list(c.find({"k": 12}, {"_id": 0})) == [{"k": 12, "z": 1}]
@@ -137,7 +137,7 @@ def test_find_and_modify(c: Any) -> None:
     assert caught.value.code == 40415
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_batches_and_bulk_writes(c: Any) -> None:
     done = c.bulk_write(
         [
@@ -162,7 +162,7 @@ def test_batches_and_bulk_writes(c: Any) -> None:
     assert c.count_documents({}) == 4
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_retried_statement_takes_effect_once(c: Any) -> None:
     with c.database.client.start_session() as session:
         command = {
@@ -260,7 +260,7 @@ def test_supplied_documents(c: Any) -> None:
     assert error["writeErrors"][0]["code"] == 61
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_upsert_that_can_never_match_is_not_routed_by_its_filter(c: Any) -> None:
     def upsert(update: Any) -> Any:  # `command` is not retryable
         statement = {"q": {"k": 15, "a": {"$in": []}}, "u": update, "upsert": True}
@@ -271,13 +271,13 @@ def test_an_upsert_that_can_never_match_is_not_routed_by_its_filter(c: Any) -> N
     assert list(c.find({}, {"_id": 0})) == [{"x": 1}]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_branch_that_can_never_match_targets_no_shard(c: Any) -> None:
     command = {"findAndModify": "c", "query": {"$or": [{"k": 15}, {"a": {"$in": []}}]}}
     assert c.database.command(command | {"remove": True})["lastErrorObject"] == {"n": 0}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_another_numeric_type_is_a_change_of_the_shard_key(c: Any) -> None:
     c.insert_one({"k": 1})
     as_double = {"$inc": {"k": 0.0}}
@@ -289,7 +289,7 @@ def test_another_numeric_type_is_a_change_of_the_shard_key(c: Any) -> None:
     assert type(c.find_one()["k"]) is float
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_write_without_the_shard_key_rejects_where(c: Any) -> None:
     c.insert_one({"_id": 1, "k": 1})
     where = {"$where": "true"}

@@ -6,7 +6,7 @@ import pytest
 
 from support.errors import code_of
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 JOIN = {"$lookup": {"from": "f", "localField": "k", "foreignField": "_id", "as": "j"}}
 
 

@@ -16,7 +16,7 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_shardsvr.migration.donor import MigrationSource
 from psdb_store.records.sessions import pack_statements
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def test_changes_go_in_messages_of_bounded_size() -> None:

@@ -154,8 +154,7 @@ moved: list[int] = []
 """Keys whose chunks were moved during the run."""
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seed", [2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 13))]
 )
@@ -193,8 +192,7 @@ def keep_the_balancer_busy(client: pymongo.MongoClient, ns: str, stop: threading
             return
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seed", [20, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(21, 41))]
 )
@@ -235,8 +233,7 @@ def test_results_during_balancing_match_unsharded(
     assert len(client.config.changelog.distinct("details.to", moves)) > 1
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [1])
 def test_sharded_results_match_unsharded(db: pymongo.database.Database, seed: int) -> None:
     client = db.client

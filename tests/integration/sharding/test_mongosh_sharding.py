@@ -109,7 +109,6 @@ def evaluate(sharded: Any, script: str) -> Any:
     return json.loads(next(line for line in done.stdout.splitlines() if line.startswith('{"')))
 
 
-@pytest.mark.slow
 @needs_mongosh
 def test_all_other_sh_helpers(sharded: Any, db: Any) -> None:
     found = evaluate(sharded, REST.replace("NAME", json.dumps(db.name)))
@@ -141,7 +140,6 @@ def test_all_other_sh_helpers(sharded: Any, db: Any) -> None:
     }
 
 
-@pytest.mark.slow
 @needs_mongosh
 def test_sh_helpers(sharded: Any, db: Any) -> None:
     found = evaluate(sharded, SCRIPT.replace("NAME", json.dumps(db.name)))

@@ -58,7 +58,7 @@ def mixed(request, tmp_path_factory):
         )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_database_moves_out_and_back_under_writes(mixed):
     mixed.one.live.c.create_index("k", unique=True)
     with written(mixed.other.live.c, 700) as some_more:
@@ -135,7 +135,7 @@ def test_a_retried_write_happens_once(mixed, name):
         assert mixed.one.again[name].find_one()["n"] == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_write_block_covers_a_foreign_database(mixed):
     mixed.one.admin.command("enableSharding", "closed", primaryShard="far")
     db = mixed.other.closed
@@ -180,7 +180,7 @@ def test_a_move_waits_for_a_slow_write(mixed):
     assert list(mixed.one.slow.c.find()) == [{"_id": 1}]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_move_outlives_the_config_server(mixed):
     if mixed.kind != "set":
         pytest.skip("it is the same for all")
@@ -304,7 +304,7 @@ def test_another_router_recovers_the_outcome_of_a_transaction(mixed, committed):
     assert mixed.one[name].c.count_documents({}) == committed
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_transactions_take_effect_once_across_moves(mixed):
     needs_replica_set(mixed)
     db, commits, is_done = mixed.other.bank, [], False
@@ -348,7 +348,7 @@ def check_stream_ends_at_move(db, move):
     assert code_of(db.c.watch, resume_after=events[0]["_id"]) in (280, 286)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_change_stream_returns_all_events_before_a_move(mixed):
     needs_replica_set(mixed)
     db = mixed.other.watched
@@ -366,7 +366,7 @@ def engine():
         yield f"{name}/{replica_set.members[0]}"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_merged_change_stream_returns_all_events_before_a_move(engine):
     with ShardedCluster(shards=2) as cluster:
         client = cluster.client()
@@ -380,7 +380,7 @@ def test_a_merged_change_stream_returns_all_events_before_a_move(engine):
         client.drop_database("merged")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_writing_client_survives_both_moves_in_a_single_process(engine, tmp_path):
     with Server.up(tmp_path) as server, MongoClient(server.uri) as client:
         client.admin.command("addShard", engine, name="far", foreign=True)

@@ -19,7 +19,7 @@ def test_a_hashed_chunk_is_read_by_its_bounds(db):
     assert code_of(db.command, "splitVector", db.c.full_name, keyPattern={"_id": 1}) == 72
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_split_vector(db):
     db.c.insert_many({"_id": n, "pad": "x" * 5000} for n in range(2000))
 

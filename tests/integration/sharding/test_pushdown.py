@@ -143,7 +143,7 @@ def test_explain_reports_the_work_of_a_join_on_the_router(blog):
         assert stage["collectionScans"] == 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_split_facet_holds_only_the_needed_fields(cluster):
     large = cluster.large_facets.c
     cluster.admin.command("shardCollection", large.full_name, key={"sk": "hashed"})
@@ -161,7 +161,6 @@ def test_a_split_facet_holds_only_the_needed_fields(cluster):
     cluster.drop_database("large_facets")
 
 
-@pytest.mark.slow
 def test_shards_run_the_stages_of_sub_pipelines_and_of_first(db):
     db.client.admin.command("shardCollection", db.posts.full_name, key={"_id": "hashed"})
     db.posts.create_index([("cat", 1), ("at", -1)])

@@ -178,7 +178,6 @@ def test_an_update_lookup_ignores_the_collation_of_its_stream(db):
         assert next(stream)["fullDocument"] == {"_id": "ASH", "n": 1}
 
 
-@pytest.mark.slow
 def test_an_update_lookup_fails_if_two_shards_have_the_id(db, request):
     db.parts.create_index("z")
     db.parts.insert_one({"_id": 7, "z": 0})

@@ -41,7 +41,7 @@ def counts_of(collection):
     return {name: part["count"] for name, part in shards.items()}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("many", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_every_layout_under_writes(db, run, other, many):
     run("shardCollection", key={"_id": "hashed"})
@@ -117,7 +117,7 @@ def test_two_documents_with_one_id_are_kept(db, run):
     assert db.c.count_documents({}) == 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_large_documents_move(db, run):
     db.c.insert_many([{"_id": n, "x": "x" * size} for n, size in enumerate([9, 2**24 - 30, 9])])
     run("moveCollection", toShard="shard1")

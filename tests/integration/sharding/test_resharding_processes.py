@@ -27,7 +27,7 @@ def progress(admin):
     return wait_until(lambda: list(admin.aggregate(wanted)), strict=True)[0]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("verb", "options"),
     [("Reshard", {"key": {"k": 1}}), long("Unshard", {}), long("Move", {"toShard": "shard1"})],
@@ -93,7 +93,7 @@ def there_and_back(client):
     assert client.mixed.plain.find_one() == {"_id": 1}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_config_servers_as_a_shard(cluster):
     there_and_back(cluster.client())
 
@@ -103,7 +103,7 @@ def test_the_config_server_of_one_process_as_a_shard(fresh_server):
         there_and_back(client)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_orphans_are_not_copied():
     with ShardedCluster() as cluster, MongoClient(cluster.shards["shard0"]) as donor:
         client = cluster.client()

@@ -69,7 +69,6 @@ def corpus(db: Any) -> Corpus:
     return Corpus(db)
 
 
-@pytest.mark.slow
 def test_results_are_merged_without_orphans(corpus: Corpus, db: Any) -> None:
     corpus.spread()
     corpus.check()
@@ -101,7 +100,6 @@ def check_hybrid_search(corpus: Corpus) -> None:
     assert corpus.run(vector, SCORES, union) == parts
 
 
-@pytest.mark.slow
 def test_commands_reach_every_shard(corpus: Corpus, sharded: Any) -> None:
     corpus.spread()
     c, everything = corpus.c, nearest([1, 0, 0, 0], 200, "cosine")
@@ -119,7 +117,6 @@ def test_commands_reach_every_shard(corpus: Corpus, sharded: Any) -> None:
     assert corpus.run(nearest([1, 0], 200)) == []
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_indexes_survive_every_kind_of_move(corpus: Corpus, db: Any) -> None:
     admin = corpus.admin
@@ -143,7 +140,6 @@ def test_indexes_survive_every_kind_of_move(corpus: Corpus, db: Any) -> None:
     assert corpus.c.options() == {}
 
 
-@pytest.mark.slow
 def test_an_empty_collection_is_sharded_with_its_indexes(db: Any) -> None:
     db.create_collection("c").create_search_index(kit.vector_index())
     db.client.admin.command("shardCollection", db.c.full_name, key={"_id": "hashed"})
@@ -151,7 +147,6 @@ def test_an_empty_collection_is_sharded_with_its_indexes(db: Any) -> None:
     assert [row["_id"] for row in db.c.aggregate([nearest([1, 0, 0, 0], 20)])] == list(range(20))
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_index_changes_race_with_chunk_moves(db: Any) -> None:
     admin, c, stop = db.client.admin, db.c, Event()

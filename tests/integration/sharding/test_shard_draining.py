@@ -18,7 +18,7 @@ def client(tmp_path_factory):
         yield client
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_rewrite_keeps_the_documents_under_a_new_uuid(client):
     before = client.config.collections.find_one({"_id": "d.c"})
     client.admin.command("rewriteCollection", "d.c", numInitialChunks=2)

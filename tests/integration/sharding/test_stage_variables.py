@@ -72,8 +72,8 @@ def test_every_stage_with_input_has_an_example():
     }
 
 
-@pytest.mark.workload
-@pytest.mark.parametrize("is_sharded", [False, pytest.param(True, marks=pytest.mark.workload)])
+@pytest.mark.long
+@pytest.mark.parametrize("is_sharded", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_every_argument(db, is_sharded):
     wanted = json.loads(RECORDED.read_text()) | DIFFERENCES
     if is_sharded:

@@ -51,7 +51,7 @@ def add(accounts: Any, n: int, money: int, session: ClientSession) -> None:
     accounts.update_one({"n": n}, {"$inc": {"money": money}}, session=session)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_single_shard_transaction(accounts: Any, session: ClientSession) -> None:
     def transfer(session: ClientSession) -> list[int]:
         add(accounts, 1, -5, session)
@@ -62,7 +62,7 @@ def test_a_single_shard_transaction(accounts: Any, session: ClientSession) -> No
     assert [row["money"] for row in accounts.find().sort("n")] == [10, 10, 10, 10, 5, 15]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_shard_that_joins_after_an_error_is_aborted_too(
     accounts: Any, session: ClientSession
 ) -> None:
@@ -76,7 +76,7 @@ def test_a_shard_that_joins_after_an_error_is_aborted_too(
     assert accounts.find_one({"n": -1})["money"] == 11
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_snapshot_covers_a_shard_that_has_served_no_snapshot_read(tmp_path: Path) -> None:
     with closing(Sharded(tmp_path / "data", 2, 1)) as cluster:
         client = cluster.client
@@ -89,7 +89,7 @@ def test_a_snapshot_covers_a_shard_that_has_served_no_snapshot_read(tmp_path: Pa
             assert client.b.c.find_one(session=session)["v"] == "old"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_cross_shard_transaction(accounts: Any, session: ClientSession) -> None:
     """No reader sees a partial transaction, and an aborted one leaves no trace."""
 
@@ -111,7 +111,7 @@ def test_a_cross_shard_transaction(accounts: Any, session: ClientSession) -> Non
     assert list(accounts.find().sort("n")) == after
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_failed_participant_aborts_the_transaction(accounts: Any, session: ClientSession) -> None:
     session.start_transaction()
     add(accounts, -1, 5, session)
@@ -126,7 +126,7 @@ def test_a_failed_participant_aborts_the_transaction(accounts: Any, session: Cli
     assert accounts.distinct("money") == [10]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_retried_commit(accounts: Any, session: ClientSession) -> None:
     session.start_transaction()
     add(accounts, -1, 5, session)
@@ -136,7 +136,7 @@ def test_a_retried_commit(accounts: Any, session: ClientSession) -> None:
     assert accounts.find_one({"n": 1})["money"] == 5
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("commits", [True, False])
 def test_another_router_recovers_a_cross_shard_outcome(
     sharded: Sharded, accounts: Any, session: ClientSession, commits: bool
@@ -168,7 +168,7 @@ def test_another_router_recovers_a_cross_shard_outcome(
     assert accounts.find_one({"n": -1})["money"] == (15 if commits else 10)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_conflicting_transactions(accounts: Any, session: ClientSession) -> None:
     with accounts.database.client.start_session() as other:
         for one, first, second in ((session, 1, -1), (other, -2, 1)):
@@ -202,7 +202,7 @@ def test_a_transaction_cannot_create_collections_on_several_shards(
         client.drop_database(name)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_commit_through_another_router(
     sharded: Sharded, accounts: Any, session: ClientSession
 ) -> None:
@@ -234,7 +234,7 @@ def test_a_commit_through_another_router(
     assert accounts.find_one({"n": 1})["money"] == 11
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_migration_aborts_the_transaction(
     sharded: Sharded, accounts: Any, session: ClientSession
 ) -> None:
@@ -296,7 +296,7 @@ def test_distinct_has_null_for_a_missing_field_only_if_the_index_has_the_shard_k
     assert accounts.distinct("x") == [None]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_distinct_scan_skips_orphans(sharded: Sharded, accounts: Any) -> None:
     accounts.create_index("money")
     accounts.update_one({"n": 1}, {"$set": {"money": 5}})

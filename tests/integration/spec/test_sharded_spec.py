@@ -58,7 +58,6 @@ def sharded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployments]:
     found.close()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES[::EACH], ids=[case.name for case in CASES[::EACH]])
 def test_on_a_sharded_cluster(case: Case, sharded: Deployments) -> None:
     REPORT.run(case, sharded)

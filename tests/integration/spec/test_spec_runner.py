@@ -202,7 +202,7 @@ def test_cases_that_cannot_run_are_skipped(
         run_case(case(test), deployments)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_one_of_several_requirements_is_enough(deployments: Deployments) -> None:
     requirements = [{"minServerVersion": "99.0"}, {"topologies": ["single"]}]
     run_case(case({"operations": [], "runOnRequirements": requirements}), deployments)

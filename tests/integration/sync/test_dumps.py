@@ -12,7 +12,7 @@ from bson import Binary, Code, Decimal128, Int64, MaxKey, MinKey, ObjectId, Rege
 from integration.sync.harness import snapshot
 from support.other_engines import find_program
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 START = datetime(2026, 1, 1)
 

@@ -21,7 +21,7 @@ SERIES = {"timeField": "t", "metaField": "m"}
 FOREVER = 10**9
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_changed_options_and_indexes_reach_the_target(pair):
     db, copy = pair.source, pair.target
     db.create_collection("clustered", clusteredIndex=CLUSTERED, expireAfterSeconds=3600)
@@ -67,7 +67,7 @@ def test_changed_options_and_indexes_reach_the_target(pair):
     assert (indexes["changed_1"]["hidden"], indexes["changed_1"]["expireAfterSeconds"]) == (True, 5)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_target_expires_nothing_before_the_commit(pair):
     pair.source.c.create_index("at", expireAfterSeconds=60)
     pair.source.create_collection("clustered", clusteredIndex=CLUSTERED, expireAfterSeconds=60)
@@ -80,7 +80,7 @@ def test_the_target_expires_nothing_before_the_commit(pair):
     assert pair.target.clustered.options()["expireAfterSeconds"] == 60
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_collection_that_the_target_cannot_create_is_named(make_pair):
     pair = make_pair("psdb-psdb")
     pair.source.c.insert_one({})
@@ -97,7 +97,7 @@ def test_a_collection_that_the_target_cannot_create_is_named(make_pair):
     assert pair.target.odd.count_documents({}) == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_commit_fails_if_the_target_cannot_build_an_index(make_pair):
     pair = make_pair("psdb-psdb")
     pair.source.c.insert_many([{"k": 1}, {"k": 2}])
@@ -111,7 +111,7 @@ def test_commit_fails_if_the_target_cannot_build_an_index(make_pair):
     pair.sync.commit("--blockSource")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_indexes_and_values_are_copied_exactly(pair):
     db, copy = pair.source, pair.target
     db.create_collection("c", collation={"locale": "en", "strength": 2})
@@ -174,7 +174,7 @@ def test_a_capped_collection_is_followed_in_order(pair):
     wait_until(lambda: [row["_id"] for row in pair.target.capped.find()] == [2, 1, 5])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_verify_compares_order_views_and_stored_functions(make_pair):
     pair = make_pair("psdb-psdb")
     db, copy = pair.source, pair.target
@@ -197,7 +197,7 @@ def test_verify_compares_order_views_and_stored_functions(make_pair):
     assert f"_id {db.series.find_one()['_id']!r}" in output
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_connection_string_options_do_not_change_values(pair):
     options = "uuidRepresentation=standard&w=0&readConcernLevel=available&timeoutMS=1&tz_aware=true"
     for position in (1, 3):
@@ -211,7 +211,7 @@ def test_connection_string_options_do_not_change_values(pair):
     assert list(pair.target.c.find().sort("_id", -1)) == [{"_id": key, "n": 1} for key in keys]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_read_preference_does_not_cause_stale_reads(make_pair):
     pair = make_pair("psdb-psdb")
     with ReplicaSet() as source:
@@ -246,7 +246,7 @@ def test_memory_does_not_grow_with_large_documents(make_pair):
     assert peak < 120_000_000
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_masking_keeps_types_equality_and_uniqueness(make_pair):
     pair = make_pair("psdb-psdb")
     db, copy = pair.source, pair.target
@@ -263,7 +263,7 @@ def test_masking_keeps_types_equality_and_uniqueness(make_pair):
     assert masked[0] == masked[1] == copy.c.find_one(731)["v"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_collection_of_the_target_is_never_replaced(make_pair):
     pair = make_pair("psdb-psdb")
     pair.source.c.insert_one({})
@@ -332,7 +332,6 @@ def test_a_job_of_format_1_is_continued(make_pair):
     assert len(copy.users.distinct("mail")) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_search_indexes_are_copied(make_pair):
     pair = make_pair("psdb-psdb")
@@ -358,7 +357,6 @@ def test_search_indexes_are_copied(make_pair):
     assert list(target.aggregate([search_kit.nearest([1, 0, 0, 0])])) == list(source.find())
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_a_target_without_search_does_not_silently_lose_a_search_index(make_pair):
     pair = make_pair("psdb-mongod")

@@ -205,7 +205,7 @@ def cases(seeds):
             yield pytest.param(direction, seed, marks=marks)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(("direction", "seed"), list(cases(range(30))))
 def test_history(make_pair, direction, seed):
     run_history(make_pair(direction), seed)

@@ -24,7 +24,6 @@ def start_masked(pair):
     pair.sync.follow()
 
 
-@pytest.mark.slow
 def test_a_pattern_that_matches_nothing_copies_nothing(make_pair):
     pair = make_pair("psdb-psdb")
     db, name = pair.source, pair.source.name
@@ -51,7 +50,7 @@ def test_a_pattern_that_matches_nothing_copies_nothing(make_pair):
     assert "already committed" in output
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_pattern_can_name_data_that_arrives_later(make_pair):
     pair = make_pair("psdb-psdb")
     pair.sync.arguments += ["--mask", "*:iban", "--allowUnmatched"]
@@ -69,7 +68,7 @@ def store_in_format_2(sync, **changes):
     path.write_text(json.dumps(job))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_unmatched_pattern_of_a_stored_sync_is_reported_and_can_be_accepted(make_pair):
     pair = make_pair("psdb-psdb")
     sync, include = pair.sync, [f"{pair.source.name}.*", "later.*"]
@@ -99,7 +98,7 @@ def test_an_unmatched_pattern_of_a_stored_sync_is_reported_and_can_be_accepted(m
     sync.succeed("verify", "--allowUnmatched")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_running", [True, False])
 def test_rules_follow_a_rename_and_no_real_value_is_ever_written(pair, is_running):
     db = pair.source
@@ -124,7 +123,7 @@ def test_rules_follow_a_rename_and_no_real_value_is_ever_written(pair, is_runnin
     assert pair.target.unrelated.find_one()["iban"] == "public"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_rename_across_databases_stops_a_masked_sync(pair):
     db, moved = pair.source, f"{pair.source.name}moved"
     pair.sync.arguments += ["--include", f"{db.name}*"]
@@ -137,7 +136,7 @@ def test_a_rename_across_databases_stops_a_masked_sync(pair):
     assert "renamed from another database" in output
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_masked_copy_commits_while_the_source_is_in_use(make_pair):
     pair = make_pair("psdb-psdb")
     start_masked(pair)
@@ -162,7 +161,7 @@ def test_a_masked_copy_commits_while_the_source_is_in_use(make_pair):
     assert before <= set(pair.target.accounts.distinct("_id"))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_masked_copy_blocks_the_source_on_request(make_pair):
     pair = make_pair("psdb-psdb")
     start_masked(pair)

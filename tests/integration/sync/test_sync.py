@@ -24,7 +24,7 @@ from support.other_engines import other_engine
 from support.replication_kit import free_ports
 from support.waiting import wait_until
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 DOCUMENTS = 3000
 WAIT_SECONDS = 60

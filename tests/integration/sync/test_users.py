@@ -9,7 +9,7 @@ from pymongo.errors import OperationFailure
 from integration.sync.harness import Sync
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_users_and_roles_are_copied_with_their_credentials(pair):
     db, copy, name = pair.source, pair.target, pair.source.name
     privilege = {"resource": {"db": name, "collection": "c"}, "actions": ["find"]}

@@ -10,7 +10,7 @@ from psdb.testing import ReplicaSet
 from support.errors import code_of
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_psdb_without_access_control_blocks_every_user(make_pair):
     pair = make_pair("psdb-psdb")
     pair.source.command("createUser", "boss", pwd="pw", roles=[{"role": "root", "db": "admin"}])
@@ -44,7 +44,7 @@ def test_commit_names_the_users_who_bypass_the_block(make_pair):
         assert f"after the commit, which the target does not have: 1 to {db.name}.c" in output
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_write_during_or_after_the_commit_is_detected(make_pair):
     pair = make_pair("psdb-psdb")
     db, admin = pair.source, pair.source.client.admin
@@ -78,7 +78,7 @@ def test_a_write_during_or_after_the_commit_is_detected(make_pair):
     assert "did not block the source" in output
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_commit_is_refused_while_a_user_can_bypass_the_block(deployments, tmp_path):
     target = deployments("psdb", "target", 1)
     with ReplicaSet(1, users=["boss:p:root"]) as source, MongoClient(source.uri) as root:

@@ -27,7 +27,7 @@ def client(port: int) -> Any:
         yield connected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_transfers_keep_the_total(client: MongoClient[dict[str, Any]]) -> None:
     """Clients that transfer money between a few accounts conflict constantly."""
     accounts = client.bank.accounts
@@ -86,7 +86,7 @@ def test_a_large_transaction(client: MongoClient[dict[str, Any]]) -> None:
     assert things.count_documents({}) == 60
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_transactions_appear_in_diagnostics(replica_set: Replicas) -> None:
     """Transactions appear in `serverStatus`, in `currentOp` if open, and in the log if slow."""
     with replica_set.client() as client, client.start_session() as session:
@@ -112,7 +112,7 @@ def test_transactions_appear_in_diagnostics(replica_set: Replicas) -> None:
     wait_until(is_logged)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_expired_transaction_is_aborted(replica_set: Replicas) -> None:
     """The transaction releases its write intents, and the client may retry it."""
     name = "transactionLifetimeLimitSeconds"
@@ -147,7 +147,7 @@ def commit(port: int, lsid: dict[str, Any], number: int) -> dict[str, Any]:
     return reply
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_commit_is_known_after_a_crash(tmp_path: Any) -> None:
     """A retried commit gets its first result, and an open transaction leaves no trace."""
     with Replicas(tmp_path, 1) as replicas:

@@ -30,8 +30,7 @@ def change(generator, collection, **options):
     collection.delete_many({"_id": {"$in": ids[30:]}}, **options)
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds("PSDB_COLUMN_SEEDS", 1, 6))
 def test_generated_reads_agree_between_writes_and_in_snapshots(member_db, seed):
     generator, client, c = Generator(seed, rare_types=False), member_db.client, member_db.c

@@ -18,7 +18,6 @@ from sim.explorer.requests import KINDS, REQUESTS
 from sim.explorer.steps import Failure
 from sim.explorer.suites import SUITES, stale
 
-pytestmark = pytest.mark.slow
 SLICES = 64
 SCAN = "find-all/plain/migrate/main/main/stale/none/request-held/5"
 UPDATES = "update-by-key/plain/commit/main/main/stale/none/change-held/2"
@@ -107,7 +106,7 @@ def test_each_kind_of_request_during_a_migration(explorer):
     check(explorer.explore(case for case in cases if case.members == 1))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("suite", SUITES)
 def test_a_slice(explorer, pytestconfig, suite):
@@ -115,7 +114,7 @@ def test_a_slice(explorer, pytestconfig, suite):
     check(explorer.explore(SUITES[suite](seed), Share(number, SLICES)))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name",
     [

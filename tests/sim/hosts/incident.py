@@ -96,6 +96,6 @@ def remedy(*kinds, shape=THREE):
             play(framed, shape)
 
         test.kinds = kinds
-        return pytest.mark.workload(test)
+        return pytest.mark.long(test)
 
     return decorate

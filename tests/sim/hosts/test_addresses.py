@@ -31,7 +31,7 @@ def test_another_sets_primary_at_a_dead_members_address_changes_nothing(name):
     play(script, THREE, Shape({name: [{}]}))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [10, 45])
 def test_a_set_recovers_from_stale_names_of_its_secondaries(seconds):
     async def script(trial, cluster, one, two, three):
@@ -48,7 +48,7 @@ def test_a_set_recovers_from_stale_names_of_its_secondaries(seconds):
     play(script, THREE)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("third", [{}, ARBITER, DELAYED], ids=["voter", "arbiter", "delayed"])
 def test_members_that_exchange_addresses_elect_a_primary(third):
     async def script(trial, cluster, one, two, three):
@@ -69,7 +69,7 @@ def test_members_that_exchange_addresses_elect_a_primary(third):
     play(script, [{}, {}, third])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("members", [[{}], None], ids=["sets", "standalones"])
 def test_shards_that_exchange_ip_addresses_are_found_again(members):
     async def script(trial, cluster, one):
@@ -91,7 +91,7 @@ def test_shards_that_exchange_ip_addresses_are_found_again(members):
     play(script, Shape({"rs0": members, "second": members, "config": [{}]}))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["rs0", "config"])
 def test_a_router_does_not_follow_a_namesake_of_another_cluster(name):
     async def script(trial, cluster, _):
@@ -108,7 +108,7 @@ def test_a_router_does_not_follow_a_namesake_of_another_cluster(name):
     play(script, shape, shape)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_set_elects_a_primary_although_each_lookup_takes_long():
     async def script(trial, cluster, *nodes):
         trial.fabric.names.seconds = 12
@@ -118,7 +118,7 @@ def test_a_set_elects_a_primary_although_each_lookup_takes_long():
     play(script, THREE)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_standalone_shard_that_becomes_a_replica_set_fails_over():
     async def script(trial, cluster, one):
         await insert(cluster.router, 5)
@@ -151,7 +151,7 @@ async def move(cluster, node):
     await admin(node, {"replSetReconfig": config, "force": True})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_add_shard_records_the_move_of_a_whole_cluster():
     async def script(trial, cluster, shard):
         await insert(cluster.router, 5)
@@ -168,7 +168,7 @@ def test_add_shard_records_the_move_of_a_whole_cluster():
     play(script, Shape({"rs0": [{}], "config": [{}]}))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_copy_of_a_running_shard_cannot_take_its_place():
     async def script(trial, cluster, shard):
         (copy,) = trial.clusters[1].nodes
@@ -181,7 +181,7 @@ def test_a_copy_of_a_running_shard_cannot_take_its_place():
     play(script, Shape({"rs0": [{}], "config": [{}]}), Shape({"spare": None}))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("members", [[{}], None], ids=["set", "standalone"])
 def test_an_unsharded_sets_secondary_is_not_taken_for_a_shard(members):
     async def script(trial, cluster, shard):

@@ -36,7 +36,7 @@ def test_a_member_on_an_older_copy_of_its_directory_catches_up():
     play(script, THREE)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("change", ["force", "rename", "remove and add", "force as the seed"])
 def test_a_delayed_member_keeps_its_delay(change):
     async def script(trial, cluster, one, two, delayed):
@@ -81,7 +81,7 @@ def test_a_delayed_member_keeps_its_delay(change):
     play(script, [{}, {}, DELAYED | {"votes": int(change == "force as the seed")}])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("voters", [3, 5])
 def test_a_delayed_member_keeps_its_delay_at_a_lost_members_address(voters):
     async def script(trial, cluster, one, lost, delayed, *_):
@@ -96,7 +96,7 @@ def test_a_delayed_member_keeps_its_delay_at_a_lost_members_address(voters):
     play(script, [{}, {}, DELAYED, {}, {}][:voters])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("members", "kind"),
     [(THREE, "lostVoters"), ([{}, {}, ARBITER], "noMajority"), ([{}, {}], "lostVoters")],
@@ -128,7 +128,7 @@ def test_a_set_that_has_lost_a_needed_voter_waits_and_names_the_remedy(members, 
     play(script, members)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_running", [True, False])
 def test_members_without_a_source_serve_their_undamaged_collections(is_running):
     async def script(trial, cluster, one, two, _arbiter):

@@ -14,7 +14,7 @@ from sim.hosts.scripted import THREE, finding, insert, play
 from sim.replicas import set_of
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_primary_reports_a_full_arbiter_and_warns_of_it_before():
     async def script(trial, cluster, one, two, arbiter):
         await asyncio.sleep(1)
@@ -39,7 +39,7 @@ def test_the_primary_reports_a_full_arbiter_and_warns_of_it_before():
     play(script, Shape({"rs0": [{}, {}, ARBITER]}, short_logs=True))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["unresolvedName", "refusedLogin", "unreachable"])
 def test_the_cause_of_a_silent_member_reaches_the_router(kind):
     async def script(trial, cluster, one, two, three):

@@ -14,7 +14,7 @@ from sim.hosts.faults import as_standalone, build_index_alone, restart
 from sim.hosts.scripted import THREE, count_on, insert, play
 from sim.replicas import set_of
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 async def expect_refusal(node, *numbers, naming="rs0-[01]"):

@@ -11,7 +11,6 @@ from sim.hosts.deployment import admin
 from sim.hosts.scripted import THREE, count_on, finding, insert, play
 from sim.operations.scripted import A, B, scripted
 
-pytestmark = pytest.mark.slow
 LOCK, UNLOCK = {"fsync": 1, "lock": True}, {"fsyncUnlock": 1}
 
 
@@ -65,7 +64,7 @@ def test_a_locked_secondary_that_the_majority_needs_only_appends_to_its_journal(
     play(script, THREE[:members])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_needed_secondary_is_locked_although_its_journal_is_never_idle():
     async def script(_trial, _cluster, one, two):
         await insert(one)
@@ -118,7 +117,7 @@ def test_a_reconfiguration_and_a_resize_wait_for_the_unlock():
     play(script, THREE)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_the_background_writers_of_a_locked_cluster_wait(cluster):
     await cluster.shard([{"k": k} for k in range(20)], [10])

@@ -11,19 +11,19 @@ from sim.hosts.scripted import THREE, play
 from support.slices import seeds
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds("PSDB_HOSTS_SEEDS", 3, 12))
 def test_every_set_recovers_or_names_a_remedy(seed):
     assert HostsScenario(seed).run().operations
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_seed_determines_the_run():
     first, second = (HostsScenario(1, seconds=15).run() for _ in range(2))
     assert first.trace == second.trace
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("mistake", MISTAKES, ids=lambda one: one.__name__)
 def test_a_mistake_loses_no_write(mistake):
     async def script(trial, cluster, *_):

@@ -12,7 +12,7 @@ from sim.replicas import set_of
 from sim.workloads.replica_workload import DB
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("count", "slow", "seconds"), [(1, 1, 20), (3, 1, 4), (3, 3, 2), (3, 3, 9)]
 )
@@ -28,7 +28,7 @@ def test_a_disk_that_makes_progress_deposes_no_primary(count, slow, seconds):
     play(script, [{}] * count)
 
 
-@pytest.mark.parametrize("count", [1, pytest.param(2, marks=pytest.mark.workload)])
+@pytest.mark.parametrize("count", [1, pytest.param(2, marks=pytest.mark.long)])
 def test_an_irreplaceable_primary_serves_reads_while_its_disk_stalls(count):
     async def script(trial, cluster, one, *_):
         await insert(one)
@@ -48,7 +48,7 @@ def test_an_irreplaceable_primary_serves_reads_while_its_disk_stalls(count):
     play(script, [{}] * count)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_initial_sync_resumes_after_broken_connections(monkeypatch):
     async def script(trial, cluster, one, _two, new):
         for _ in range(20):
@@ -71,7 +71,7 @@ def test_an_initial_sync_resumes_after_broken_connections(monkeypatch):
     play(script, Shape({"rs0": THREE}, short_logs=True))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_long_entry_on_a_slow_link_deposes_no_primary():
     async def script(trial, cluster, one, two):
         term = set_of(one).term

@@ -9,7 +9,6 @@ import pytest
 from sim.operations.scripted import DB, NS, A, B, scripted
 from sim.protocol.steps import numbered, on_two_shards
 
-pytestmark = pytest.mark.slow
 KEYS = range(-200, 400)
 JOIN = {"$lookup": {"from": "c", "pipeline": [], "as": "all"}}
 READS = {

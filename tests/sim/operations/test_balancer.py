@@ -29,7 +29,7 @@ def reasons(status):
     return [(row["min"]["k"], row["violation"], row["reason"][:23]) for row in status["blocked"]]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_zones_apply_to_a_collection_that_is_already_sharded(cluster):
     await cluster.admin(shardCollection=NS, key={"country": 1, "u": 1})
@@ -52,7 +52,7 @@ async def test_zones_apply_to_a_collection_that_is_already_sharded(cluster):
     assert await cluster.owned() == {A: 5, B: 5}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("frequent", [0, 30, 999])
 @pytest.mark.parametrize("collation", [None, {"locale": "fr"}])
 @scripted
@@ -70,7 +70,7 @@ async def test_a_frequent_key_is_set_aside_and_the_rest_is_spread(cluster, frequ
         assert chunk["max"]["k"] == frequent + 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_chunk_that_an_earlier_version_flagged_as_a_whole_is_split(cluster):
     await fill(cluster, [0] * 400 + list(range(1, 600)))
@@ -80,7 +80,7 @@ async def test_a_chunk_that_an_earlier_version_flagged_as_a_whole_is_split(clust
     assert len(await cluster.owned()) == 3
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_drain_continues_past_a_jumbo_chunk(cluster):
     await fill(cluster, [1] * 300 + list(range(2, 50)), [1, 2, 25])
@@ -99,7 +99,7 @@ async def test_a_drain_continues_past_a_jumbo_chunk(cluster):
     assert (await cluster.admin(removeShard=C))["state"] == "completed"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_drain_continues_past_a_chunk_that_fails_and_a_shard_that_is_down(cluster):
     await fill(cluster, range(20), [5, 10, 15])
@@ -118,7 +118,7 @@ async def test_a_drain_continues_past_a_chunk_that_fails_and_a_shard_that_is_dow
     assert await cluster.owned() == {A: 16, B: 5}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_the_last_shard_of_a_zone_cannot_drain(cluster):
     await cluster.shard()
@@ -131,7 +131,7 @@ async def test_the_last_shard_of_a_zone_cannot_drain(cluster):
     assert reasons(await cluster.balanced()) == [(1, "zoneViolation", "Every shard of zone EU ")]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_mistyped_window_is_ignored_and_reported(cluster):
     await fill(cluster, range(600))
@@ -142,7 +142,7 @@ async def test_a_mistyped_window_is_ignored_and_reported(cluster):
     assert sum("21856" in line for line in cluster.primary().machine.log.warnings()) == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("weekly", [False, True])
 @scripted
 async def test_the_balancer_waits_for_its_window(cluster, weekly):
@@ -159,7 +159,7 @@ async def test_the_balancer_waits_for_its_window(cluster, weekly):
     assert (await cluster.balanced())["balancerCompliant"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_settings_are_validated_like_those_of_mongodb(cluster):
     for value in (5000, 0, -1, "a", None, float("nan")):
@@ -175,7 +175,7 @@ async def test_settings_are_validated_like_those_of_mongodb(cluster):
     assert (await cluster.admin(balancerCollectionStatus=NS))["chunkSize"] == 1.5
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_crashed_balancer_is_restarted_and_reported(cluster, monkeypatch):
     await fill(cluster, range(600))
@@ -217,7 +217,7 @@ async def test_a_crashed_coordinator_is_resumed(cluster, monkeypatch):
     assert await cluster.owned() == {A: 1, B: 1}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_new_database_goes_to_the_shard_with_the_least_data(cluster):
     await cluster.data(insert="c", documents=[{"pad": "." * 200_000}])
@@ -229,7 +229,7 @@ async def test_a_new_database_goes_to_the_shard_with_the_least_data(cluster):
     assert (placed["first"], placed["second"]) == (C, B)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_the_logs_have_the_entries_that_monitoring_reads(cluster):
     await fill(cluster, range(600))

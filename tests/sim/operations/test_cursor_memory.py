@@ -11,7 +11,7 @@ from psdb_server.sessions import cursor_memory
 from psdb_server.sessions.spilled_results import ResultFiles
 from sim.operations.scripted import DB, A, B, scripted
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 COUNT, BUDGET = 900, 1 << 20
 GROUP = [{"$group": {"_id": "$k", "all": {"$push": "$t"}}}, {"$sort": {"_id": 1}}]
 SORT = [{"$set": {"t": {"$concat": ["$t", "y"]}}}, {"$sort": {"t": 1}}]

@@ -10,8 +10,6 @@ from psdb_base.documents.values import Symbol
 from psdb_server.declarations.table import names_where
 from sim.operations.scripted import DB, NS, A, B, scripted
 
-pytestmark = pytest.mark.slow
-
 ARGUMENTS = {
     "insert": {"documents": [{"_id": 9}]},
     "update": {"updates": [{"q": {"_id": 9}, "u": {"$set": {"a": 1}}}]},
@@ -85,7 +83,7 @@ async def test_the_first_of_several_faults_is_that_of_mongos(cluster):
         assert (await cluster.reply(DB, None, **command))["code"] == code, command
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_sharded", [False, True])
 @scripted
 async def test_each_operation_of_a_bulk_write_has_its_own_cluster_time(cluster, is_sharded):

@@ -32,7 +32,7 @@ async def test_a_dropped_ttl_index_deletes_nothing_when_a_chunk_returns(cluster)
     assert list(cluster.indexes(B)) == ["_id_", "k_1"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("arrival", ["moveChunk", "movePrimary", "reshardCollection"])
 @scripted
 async def test_a_shard_adopts_every_change_that_it_has_missed(cluster, arrival):
@@ -55,7 +55,7 @@ async def test_a_shard_adopts_every_change_that_it_has_missed(cluster, arrival):
     assert wanted[0]["t_1"]["expireAfterSeconds"] == 999
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_orphans_do_not_keep_a_shard_from_adopting_a_unique_index(cluster):
     await cluster.shard([{"_id": n, "k": 15, "u": 1} for n in (1, 2)] + [{"k": 1}], [10])
@@ -77,7 +77,7 @@ async def test_a_new_config_primary_removes_leftovers(cluster):
     await cluster.until(lambda: "t_1" not in cluster.indexes(B))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_differences_between_owners_are_reported_and_never_spread(cluster):
     await cluster.shard([{"k": 5, "t": DatetimeMS(0)}], [5, 10])
@@ -100,7 +100,7 @@ async def test_differences_between_owners_are_reported_and_never_spread(cluster)
     assert (await cluster.data(checkMetadataConsistency=1))["cursor"]["firstBatch"] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_change_reaches_a_shard_that_was_down(cluster):
     await cluster.shard(splits=[10])
@@ -117,7 +117,7 @@ async def test_a_change_reaches_a_shard_that_was_down(cluster):
     await cluster.until(lambda: there.member.is_primary and "t_1" not in cluster.indexes(B))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_concurrent_changes_end_alike_on_all_shards(cluster):
     await cluster.shard(splits=[10, 20])
@@ -142,7 +142,7 @@ async def test_concurrent_changes_end_alike_on_all_shards(cluster):
         assert cluster.part(A).options == cluster.part(B).options == cluster.part(C).options
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_an_index_that_conflicts_with_one_being_dropped_ends_alike(cluster):
     await cluster.shard(splits=[10])
@@ -166,7 +166,7 @@ async def test_an_index_that_conflicts_with_one_being_dropped_ends_alike(cluster
     assert cluster.indexes(B)["t_1"]["expireAfterSeconds"] == 999
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_refused_change_reaches_no_shard(cluster):
     await cluster.shard([{"k": 15, "u": 1}, {"k": 15, "u": 1}], [10])
@@ -181,7 +181,7 @@ async def test_a_refused_change_reaches_no_shard(cluster):
     assert "unique" not in cluster.indexes(A)["u"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_the_shard_key_keeps_an_ascending_index(cluster):
     await cluster.shard()

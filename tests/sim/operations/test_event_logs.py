@@ -8,7 +8,6 @@ from psdb_configsvr.catalog import store
 from sim.operations.scripted import NS, scripted
 
 
-@pytest.mark.slow
 @scripted
 async def test_new_logs_have_the_sizes_of_mongodb(cluster):
     reply = await cluster.reply("config", listCollections=1, filter={"options.capped": True})
@@ -16,7 +15,7 @@ async def test_new_logs_have_the_sizes_of_mongodb(cluster):
     assert sizes == {"actionlog": 20971520, "changelog": 209715200}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_an_existing_log_keeps_its_latest_events(cluster, monkeypatch):
     config = cluster.primary()

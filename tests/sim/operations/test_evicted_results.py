@@ -34,7 +34,7 @@ async def evict(cluster):
             assert all(len(run[2]) < 5000 for one in records for run in one.own_runs)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("event", ["failover", "moveChunk", "moveCollection", "movePrimary"])
 @scripted(members=3)
 async def test_a_retry_returns_its_first_result(cluster, event, monkeypatch):

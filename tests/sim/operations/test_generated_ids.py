@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import pytest
-
 from sim.operations.scripted import NS, scripted
 
 
-@pytest.mark.slow
 @scripted
 async def test_every_kind_of_insert(cluster):
     await cluster.admin(shardCollection=NS, key={"_id": "hashed"})

@@ -34,7 +34,6 @@ async def cursor(cluster, **fields):
     return (await cluster.data(find="c", batchSize=1, **fields))["cursor"]["id"]
 
 
-@pytest.mark.slow
 @pytest.mark.sweep
 @pytest.mark.parametrize("down_seconds", [0, 40])
 @scripted
@@ -60,7 +59,7 @@ async def test_cleanup_does_not_wait_for_a_dead_shard(cluster, down_seconds):
     await cluster.until(lambda: not healthy.cursors.open)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["killSessions", "killAllSessions", "killAllSessionsByPattern"])
 @scripted
 async def test_a_kill_reaches_the_healthy_shards_and_reports_the_dead_one(cluster, name):
@@ -73,7 +72,7 @@ async def test_a_kill_reaches_the_healthy_shards_and_reports_the_dead_one(cluste
     assert not cluster.primary(B).member.engine.transactions
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_the_backlog_of_a_dead_shard_is_bounded(cluster, monkeypatch):
     monkeypatch.setattr(housekeeping, "COMMANDS_MAX", 20)
@@ -90,7 +89,7 @@ async def test_the_backlog_of_a_dead_shard_is_bounded(cluster, monkeypatch):
     await cluster.until(lambda: tasks() - before < 5, seconds=70)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_sessions_are_refreshed_on_the_shards_after_a_dead_one(cluster):
     await spread(cluster)
@@ -102,7 +101,7 @@ async def test_sessions_are_refreshed_on_the_shards_after_a_dead_one(cluster):
     await cluster.until(lambda: last_use[lsid] > used, seconds=600)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_session_timeout_is_a_parameter():
     async def script(replicas):
         run = partial(command, replicas, node := replicas.primary())

@@ -25,7 +25,7 @@ async def forget_cluster_id(cluster, node):
     await cluster.direct(node).command("admin", {"update": "system.version", "updates": [update]})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("name", [None, "mine"])
 @pytest.mark.parametrize("has_id", [True, False])
 @scripted
@@ -46,7 +46,7 @@ async def test_a_second_cluster_cannot_take_a_shard(cluster, name, has_id):
     assert (await cluster.data(count="c"))["n"] == 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_shard_refuses_the_commands_of_another_cluster(cluster):
     second = await cluster.other_set(CONFIG, "second")
@@ -75,7 +75,7 @@ async def test_unsuitable_servers_are_refused_without_a_trace(cluster):
     assert [row["_id"] for row in await cluster.config("databases")] == [DB]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("then", ["nothing", "shutdown", "listing"])
 @pytest.mark.parametrize("holds", ["chunk", "database"])
 @scripted
@@ -109,7 +109,7 @@ async def test_a_removed_shard_can_join_another_cluster(cluster):
     assert (await cluster.reply("admin", addShard=cluster.host_of(C)))["code"] == 20
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_shard_that_missed_its_removal_is_added_again_without_its_past(cluster):
     await cluster.shard([{"k": 15}], [10])
@@ -143,7 +143,7 @@ async def test_monitoring_finds_the_cluster(cluster):
     assert (member["addr"], member["ok"], member["ismaster"]) == (f"{A}-0:{PORT}", True, True)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_config_servers_are_initiated_without_the_configsvr_field(cluster):
     second = cluster.direct(await cluster.other_set(CONFIG, "second"))

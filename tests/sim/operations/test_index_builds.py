@@ -10,7 +10,7 @@ from psdb_store.indexes import builds
 from sim.operations.scripted import DB, NS, A, B, C, scripted
 from support.index_specs import TTL, UNIQUE
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 TWINS = [{"k": 1}, {"k": 15, "u": 1}, {"k": 15, "u": 1}]
 
 

@@ -18,7 +18,7 @@ async def restart_config_primary(cluster):
     await asyncio.sleep(60)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_the_search_is_not_repeated_after_it_has_finished(cluster):
     await cluster.shard([{"k": 1}])

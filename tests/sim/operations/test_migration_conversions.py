@@ -10,7 +10,7 @@ from psdb_base.encoding import bson_codec
 from psdb_store.options import StoreOptions
 from sim.operations.scripted import A, B, scripted
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 COUNT = 1000
 DOCUMENTS = [
     {"_id": ObjectId(b"%012d" % k), "k": k, "tracer": Decimal128(f"{k}.50")} for k in range(COUNT)

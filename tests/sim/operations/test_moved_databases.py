@@ -8,7 +8,7 @@ import pytest
 
 from sim.operations.scripted import DB, A, B, scripted
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 @scripted

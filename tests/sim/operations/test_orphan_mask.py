@@ -7,7 +7,7 @@ from psdb_store.options import StoreOptions
 from psdb_store.records.record_mask import HIDDEN
 from sim.operations.scripted import DB, NS, A, B, scripted
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 COUNT = 2400
 DOCUMENTS = [{"_id": k, "k": k, "kind": k % 4, "amount": 1} for k in range(COUNT)]
 TOTAL = [{"$group": {"_id": None, "n": {"$sum": "$amount"}}}]

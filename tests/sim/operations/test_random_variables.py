@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-import pytest
-
 from sim.operations.scripted import B, scripted
 
 
-@pytest.mark.slow
 @scripted
 async def test_a_random_shard_key_always_finds_its_document(cluster):
     await cluster.shard([{"k": 0}, {"k": 1}], [1])

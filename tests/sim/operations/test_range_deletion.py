@@ -29,7 +29,7 @@ async def test_a_change_stream_holds_no_orphans(cluster):
     assert (await cluster.data(getMore=cursor, collection="c"))["cursor"]["nextBatch"] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_disabled_deleter_keeps_the_orphans(cluster):
     await cluster.shard(DOCUMENTS, [10])
@@ -41,7 +41,7 @@ async def test_a_disabled_deleter_keeps_the_orphans(cluster):
     await cluster.until(lambda: cluster.part(A).count == 10, seconds=3)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted(members=3)
 async def test_a_cursor_on_a_secondary_survives_a_migration(cluster):
     await cluster.shard(DOCUMENTS, [10])
@@ -54,7 +54,7 @@ async def test_a_cursor_on_a_secondary_survives_a_migration(cluster):
     assert cursor["firstBatch"] + rest == DOCUMENTS
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_the_delay_lasts_an_hour_and_survives_a_restart(cluster):
     await cluster.shard(DOCUMENTS, [10])
@@ -70,7 +70,7 @@ async def test_the_delay_lasts_an_hour_and_survives_a_restart(cluster):
     await cluster.until(lambda: cluster.part(A).count == 10, seconds=20)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["return", "_waitForDelete", "cleanupOrphaned", "setParameter"])
 @scripted
 async def test_the_delay_can_be_ended(cluster, how):
@@ -89,7 +89,7 @@ async def test_the_delay_can_be_ended(cluster, how):
     assert cluster.loop.time() - began < 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_deletion_pauses_between_batches(cluster):
     await cluster.shard(DOCUMENTS, [10])
@@ -99,7 +99,7 @@ async def test_deletion_pauses_between_batches(cluster):
     assert 3 < cluster.loop.time() - began < 4
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_an_expired_document_is_reported_once_although_an_orphan_remains(cluster):
     await cluster.shard([{"_id": k, "k": k, "t": DatetimeMS(0)} for k in range(300)], [200])
@@ -115,7 +115,7 @@ async def test_an_expired_document_is_reported_once_although_an_orphan_remains(c
     assert sorted(deleted) == list(range(300))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_orphans_outlive_a_refinement_of_the_shard_key(cluster):
     await cluster.shard(DOCUMENTS, [10])
@@ -128,7 +128,7 @@ async def test_orphans_outlive_a_refinement_of_the_shard_key(cluster):
     assert len(await cluster.inner.find_all(DB, {"find": "c"})) == 20
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted(members=3)
 async def test_a_cursor_from_before_a_refinement_notices_a_deleted_range(cluster):
     await cluster.shard(DOCUMENTS)
@@ -143,7 +143,7 @@ async def test_a_cursor_from_before_a_refinement_notices_a_deleted_range(cluster
     assert (await cluster.reply(DB, getMore=cursor["id"], collection="c"))["code"] == 175
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted(members=3)
 async def test_a_reelected_primary_repeats_a_batch_that_was_rolled_back(cluster):
     await cluster.shard(DOCUMENTS, [10])

@@ -12,7 +12,7 @@ from sim.workloads.backups import RestoredCluster, sources_of, take_backup
 from sim.workloads.replica_scenario import PORT
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_new_shard_and_a_new_configuration_are_restored(cluster):
     await cluster.shard([{"_id": 1, "k": 1}])

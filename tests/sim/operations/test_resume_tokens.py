@@ -8,7 +8,6 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers import resume_tokens
 from sim.operations.scripted import DB, A, B, C, scripted
 
-pytestmark = pytest.mark.slow
 OF_MONGODB = (
     "2B042C0100296E5A100421A8A38D29AF4ABFAE269D0EFC67099D463C6F7065726174696F6E54797065003C696E7365"
     "72740046646F63756D656E744B65790046645F696400646B36048D15D08F7FE692D18A000004"
@@ -60,7 +59,7 @@ async def test_a_foreign_token_fails_at_the_first_event(cluster, is_routed):
     assert [event["documentKey"] for event in (await read(client, last))[0]] == [{"_id": "new"}]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_the_last_event_of_a_removed_shard_can_be_resumed(cluster):
     await cluster.shard()
@@ -77,7 +76,7 @@ async def test_the_last_event_of_a_removed_shard_can_be_resumed(cluster):
         assert following["fullDocument"]["k"] == 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_token_that_several_shards_share_is_not_returned_again(cluster):
     await cluster.admin(shardCollection=f"{DB}.c", key={"k": "hashed"})

@@ -47,7 +47,7 @@ async def test_after_a_crash(cluster):
     await retry_all(cluster)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted(members=3)
 async def test_after_a_failover(cluster):
     await write_all(cluster)
@@ -56,7 +56,7 @@ async def test_after_a_failover(cluster):
     await retry_all(cluster)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted(members=3)
 async def test_after_an_initial_sync(cluster):
     for node in cluster.groups[A]:
@@ -75,7 +75,7 @@ async def test_after_an_initial_sync(cluster):
     await retry_all(cluster)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "change",
     [
@@ -201,7 +201,7 @@ async def test_a_projection_of_a_large_document_equals_that_of_its_retry(cluster
         assert list(first["value"].items()) == list(again["value"].items())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted(members=3)
 async def test_a_batch_of_entries_is_limited_by_the_size_of_its_images(cluster):
     """A lagging member waits for its checkpoints only between batches."""

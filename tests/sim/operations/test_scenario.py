@@ -8,8 +8,7 @@ from sim.operations.scenario import OperationsScenario
 from support.slices import sample
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", sample(list(range(12)), 2))
 def test_the_cluster_does_what_its_operators_asked(seed):

@@ -11,7 +11,7 @@ from bson.int64 import Int64
 
 from sim.operations.scripted import DB, A, B, scripted
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 INCREMENT = {"update": "c", "updates": [{"q": {}, "u": {"$inc": {"n": 1}}, "multi": True}]}
 
 

@@ -14,7 +14,6 @@ from psdb_shardsvr.migration import stranded
 from psdb_store.indexes import maintenance
 from sim.operations.scripted import DB, NS, A, B, scripted
 
-pytestmark = pytest.mark.slow
 GEO = {"k": 1, "x.loc": "2dsphere"}
 SPARSE = [GEO, {"k": 1, "x.t": "text"}, {"k": 1, "x.t.$**": 1}]
 INDEXED = {"x": {"loc": {"type": "Point", "coordinates": [1, 2]}, "t": "word"}}
@@ -87,7 +86,7 @@ async def test_a_collection_with_only_such_an_index_splits_and_moves_whole(clust
     assert await reported(cluster) == {"MissingShardKeyIndex": None}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_cleaned", [False, True])
 @pytest.mark.parametrize("key", SPARSE[:2])
 @scripted
@@ -115,7 +114,7 @@ async def test_nothing_deletes_stranded_documents(cluster, key, is_cleaned):
     assert (await cluster.admin(removeShard=A))["state"] == "completed"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("restore", [True, False])
 @scripted
 async def test_recovery_overwrites_nothing(cluster, restore):
@@ -129,7 +128,7 @@ async def test_recovery_overwrites_nothing(cluster, restore):
     assert await contents(cluster, f"c.stranded.{A}") == aside
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("has_earlier_index", [False, True])
 @scripted
 async def test_a_complete_earlier_migration_causes_no_duplicates(cluster, has_earlier_index):
@@ -145,7 +144,7 @@ async def test_a_complete_earlier_migration_causes_no_duplicates(cluster, has_ea
     assert cluster.part(A).count == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_spared_documents_stay_hidden_after_a_rename(cluster):
     documents = [*DOCUMENTS, {"_id": 6, "k": 6, "x": {"t": "several words"}}]

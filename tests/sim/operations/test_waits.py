@@ -48,7 +48,7 @@ async def ended(cluster, client, db, command, how, server=None):
 HOW = pytest.mark.parametrize(("how", "code"), [("maxTimeMS", 50), ("killOp", 11601)])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @HOW
 @scripted(members=3)
 async def test_a_wait_for_a_write_concern_ends(cluster, how, code):
@@ -85,7 +85,7 @@ def set_without(cluster, node):
     return [each for each in cluster.groups[A] if each is not node]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @HOW
 @scripted
 async def test_a_wait_for_a_shard_ends(cluster, how, code):
@@ -161,7 +161,7 @@ async def test_a_router_reports_an_interrupted_write_by_statement(cluster, block
         await asyncio.sleep(1)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_wait_for_the_fsync_lock_ends_at_the_time_limit(cluster):
     client = cluster.direct(cluster.primary(A))
@@ -184,7 +184,7 @@ async def test_a_cursor_keeps_its_time_limit(cluster, query):
     assert cluster.loop.time() - began < 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @HOW
 @scripted
 async def test_a_commit_completes_after_its_client_has_given_up(cluster, how, code):
@@ -199,7 +199,7 @@ async def test_a_commit_completes_after_its_client_has_given_up(cluster, how, co
     await cluster.until(lambda: cluster.part(A).count == cluster.part(B).count == 1)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "ok"), [(5, 1), (12, 1), (40, 0)])
 @scripted
 async def test_a_slow_member_fails_no_request_within_the_limit(cluster, seconds, ok):
@@ -226,7 +226,7 @@ async def test_a_slow_member_fails_no_request_within_the_limit(cluster, seconds,
         assert {row["n"] for row in await cluster.inner.find_all(DB, {"find": "c"})} == {2}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("repeats", [0, 30])
 @scripted
 async def test_a_write_that_changes_nothing_advances_its_session(cluster, repeats):

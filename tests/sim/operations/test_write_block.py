@@ -11,8 +11,6 @@ from bson import Binary, DatetimeMS, Int64
 from psdb_router.pipelines.output import PipelineOutput
 from sim.operations.scripted import DB, NS, A, B, scripted
 
-pytestmark = pytest.mark.slow
-
 
 def pipeline(source, *stages):
     return {"aggregate": source, "pipeline": list(stages), "cursor": {}}
@@ -84,7 +82,7 @@ def update(query, change, name="c", **options):
     return {"update": name, "updates": [{"q": query, "u": {"$set": change}, **options}]}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_routed", [False, True])
 @scripted
 async def test_each_statement_that_would_write_has_its_own_error(cluster, is_routed):
@@ -115,7 +113,7 @@ async def test_each_statement_that_would_write_has_its_own_error(cluster, is_rou
     assert len((await client.command(DB, {"listCollections": 1}))["cursor"]["firstBatch"]) == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("keys", [[1], [1, 21]], ids=["one shard", "two shards"])
 @scripted
 async def test_the_block_waits_for_a_transaction_and_stops_a_running_update(cluster, keys):
@@ -136,7 +134,7 @@ async def test_the_block_waits_for_a_transaction_and_stops_a_running_update(clus
     assert (await waiting)["writeErrors"][0]["code"] == 371
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_documents_expire_only_after_the_block(cluster):
     index = {"key": {"at": 1}, "name": "at", "expireAfterSeconds": 5}
@@ -150,7 +148,7 @@ async def test_documents_expire_only_after_the_block(cluster):
     await cluster.until(lambda: not cluster.part(A).count)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_filled", [False, True])
 @scripted
 async def test_a_running_out_keeps_its_target_and_leaves_nothing_behind(cluster, is_filled):

@@ -55,8 +55,7 @@ def test_each_known_bug_has_evidence() -> None:
                 assert one in planted, one
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name", sorted({*SAMPLE, *(fault.name for fault in (*storage.FAULTS, *protocol.FAULTS))})
 )

@@ -77,7 +77,7 @@ async def aggregated(client, source, *stages):
     return await drained(client, await client.command(DB, command))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["old", 1])
 @scripted
 async def test_a_stale_router_unites_with_a_collection_that_has_moved(cluster, source):

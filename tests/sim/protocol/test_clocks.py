@@ -14,7 +14,7 @@ from psdb_world.hybrid_clock import timestamp_to_int
 from sim.operations.scripted import DB, A, scripted
 from sim.protocol.steps import Transaction, client_of, numbered, on_two_shards
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 HOUR_MS = 3_600_000
 YEAR_MS = 365 * 24 * HOUR_MS
 

@@ -11,7 +11,7 @@ from psdb_shardsvr.migration.donor import MigrationSource
 from sim.operations.scripted import NS, A, B, scripted
 from sim.protocol.steps import Transaction, held, is_waiting, numbered, on_two_shards, stored
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 @scripted

@@ -12,7 +12,7 @@ from sim.operations.scripted import DB, A, B, C, scripted
 from sim.protocol.steps import Transaction, client_of, drained, fail_point, is_waiting, numbered
 from sim.workloads.sharded import CONFIG, PORT
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def adding(node, name="new"):

@@ -9,7 +9,7 @@ import pytest
 from sim.operations.scripted import DB, NS, B, C, scripted
 from sim.protocol.steps import fail_point, held, numbered, stored
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 async def interrupt_move(cluster):

@@ -26,7 +26,7 @@ async def test_search_indexes_change_on_the_owner(cluster):
     assert await names() == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_sharded", [False, True])
 @scripted
 async def test_a_dump_of_buckets_has_each_measurement_once(cluster, is_sharded):
@@ -64,7 +64,7 @@ async def test_a_dump_of_buckets_has_each_measurement_once(cluster, is_sharded):
     assert await cluster.config("collections", _id="d.t") == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_range_deletion_waits_for_a_dump_of_buckets(cluster):
     options, name = {"timeField": "t", "metaField": "k"}, "system.buckets.t"

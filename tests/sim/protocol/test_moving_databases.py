@@ -94,7 +94,7 @@ async def test_other_changes_wait_and_take_effect_on_the_new_primary_shard(clust
     assert contents(A).keys() <= {"c", "m"}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_late_refresh_does_not_make_the_donor_the_primary_shard_again(cluster):
     await cluster.data(insert="u", documents=numbered([1]))
@@ -118,7 +118,7 @@ async def test_a_late_refresh_does_not_make_the_donor_the_primary_shard_again(cl
     assert await stored(cluster, "u") == numbered([1, 2])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_transaction_on_sharded_collections_outlasts_the_move(cluster):
     transaction = Transaction(cluster)

@@ -312,7 +312,7 @@ async def test_a_later_statement_does_not_miss_a_commit(cluster, case):
     assert outcome(await second.run(**statement)) == expected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_only_the_versions_that_a_filter_allows_are_examined(cluster):
     await on_two_shards(cluster, numbered([101], p=[0, 0], s="cat"))

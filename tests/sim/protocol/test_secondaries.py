@@ -9,7 +9,7 @@ import pytest
 from sim.operations.scripted import DB, A, B, scripted
 from sim.protocol.steps import client_of, fail_point, is_waiting, numbered
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 SECONDARY = {"$readPreference": {"mode": "secondary"}}
 SET = {"update": "c", "updates": [{"q": {"k": 1}, "u": {"$set": {"n": 1}}}]}
 

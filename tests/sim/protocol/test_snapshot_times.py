@@ -81,7 +81,7 @@ async def check_reads(client, concern, documents, **options):
 
 
 @pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.workload) for seed in range(1, 12))]
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 12))]
 )
 @scripted(members=2)
 async def test_snapshots_outlast_migrations(cluster, seed):
@@ -117,7 +117,6 @@ async def test_a_cursor_joins_at_its_snapshot_while_the_orphans_remain(cluster):
     assert await drained(cluster.inner, reply) == expected
 
 
-@pytest.mark.slow
 @scripted
 async def test_chunks_keep_their_history_while_a_snapshot_may_need_it(cluster):
     await on_two_shards(cluster, numbered([1, 101]))

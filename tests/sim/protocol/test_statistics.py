@@ -13,7 +13,7 @@ from sim.operations.scripted import DB, NS, A, B, scripted
 from sim.protocol.steps import numbered
 from sim.workloads.sharded import PORT
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 async def orphans_on(cluster, node):

@@ -60,7 +60,6 @@ async def test_a_transaction_that_one_shard_has_not_applied_is_returned_whole(cl
     assert await events(cluster, resumeAfter=found[0]["_id"]) == found[1:]
 
 
-@pytest.mark.slow
 @scripted(members=3)
 async def test_a_transaction_whose_commit_entry_is_not_replicated_yet(cluster):
     transaction, primary = await begun(cluster), cluster.primary(B)
@@ -78,7 +77,6 @@ async def test_a_transaction_whose_commit_entry_is_not_replicated_yet(cluster):
     assert keys(await events(cluster, startAtOperationTime=time)) == [1, 101, LAST]
 
 
-@pytest.mark.slow
 @scripted(members=3)
 async def test_a_transaction_that_creates_its_collection_on_one_shard(cluster):
     await cluster.admin(enableSharding="elsewhere", primaryShard=C)

@@ -123,7 +123,7 @@ async def test_a_slow_owner_acknowledges_no_write_to_its_dropped_part(cluster, d
     assert await stored(cluster) == numbered([102])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_dropped_name_is_writable_while_a_shard_without_chunks_is_down(cluster):
     await on_two_shards(cluster, numbered([1, 101]))
@@ -150,7 +150,7 @@ async def test_a_drop_does_not_begin_after_its_client_has_left(cluster, drop):
     assert await stored(cluster) == numbered([1, 2])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_rename_keeps_a_target_that_was_written_after_its_answer(cluster):
     await on_two_shards(cluster, numbered([1]))
@@ -187,7 +187,7 @@ async def test_a_drop_lets_open_transactions_finish_and_holds_back_other_writes(
     assert await stored(cluster) == numbered([3, 103])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_conversion_that_has_timed_out_keeps_later_writes(cluster):
     await cluster.data(insert="c", documents=numbered([1]))
@@ -202,7 +202,7 @@ async def test_a_conversion_that_has_timed_out_keeps_later_writes(cluster):
     assert await stored(cluster) == numbered([1, 2, 3])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @scripted
 async def test_a_drop_that_makes_progress_does_not_answer_early(cluster):
     for name in "abcdefghi":

@@ -19,7 +19,6 @@ from sim.loop import SimLoop, run
 from support.stall_kit import message_of
 from support.thresholds import shrunk
 
-pytestmark = pytest.mark.slow
 EARLY_YIELDS = {
     "psdb_base.limits.YIELD_DOCUMENTS": 1,
     "psdb_base.scheduling.pausing.PAUSE_STEPS": 100,
@@ -111,7 +110,7 @@ async def test_workers_take_each_job_once(db, upsert):
     await take_jobs(db, upsert)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @racing(sharded=True)
 async def test_workers_without_the_shard_key_take_each_job_once(db):
     await db.run({"shardCollection": "d.c", "key": {"_id": "hashed"}}, "admin")
@@ -139,7 +138,7 @@ async def test_validate_reports_duplicate_keys(db):
     assert not (await db.run({"validate": "c"}))["valid"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [1, 2, 3])
 @racing(thresholds=EARLY_YIELDS | {"psdb_base.scheduling.pausing.LARGE_BYTES": 10_000})
 async def test_a_delete_that_times_out_leaves_an_index_build_intact(db, limit):
@@ -191,7 +190,7 @@ async def test_a_top_k_sort_is_full_while_its_first_documents_are_deleted(db, li
     assert len((await finding)["cursor"]["firstBatch"]) == limit
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @racing(sharded=True, thresholds={})
 async def test_a_sort_on_two_shards_returns_the_versions_that_it_sorted(db):
     await db.run({"shardCollection": "d.c", "key": {"_id": "hashed"}}, "admin")
@@ -204,7 +203,7 @@ async def test_a_sort_on_two_shards_returns_the_versions_that_it_sorted(db):
     assert [doc["k"] for doc in found] == list(range(400))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @racing(sharded=True)
 async def test_contended_single_writes_without_the_shard_key_all_succeed(db):
     await db.run({"shardCollection": "d.c", "key": {"_id": "hashed"}}, "admin")
@@ -240,7 +239,7 @@ async def test_a_near_cursor_stays_in_order_when_a_document_moves(db):
     assert len(found) == 6
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("delay", range(0, 24, 3))
 @racing(sharded=True)
 async def test_a_sorted_write_without_the_shard_key_never_takes_a_later_document(db, delay):
@@ -282,7 +281,7 @@ async def test_a_write_fails_if_its_collection_goes_away(db, write, change):
     assert [error["code"] for error in (await writing)["writeErrors"]] == [175]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "change",
     [
@@ -296,7 +295,7 @@ async def test_out_does_not_discard_a_change_to_its_target(db, change):
     await change_during_out(db, change)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @racing(sharded=True)
 async def test_out_does_not_discard_a_change_to_a_target_on_another_shard(db):
     await db.run({"enableSharding": "d", "primaryShard": SHARDS[0]}, "admin")
@@ -331,7 +330,7 @@ async def test_a_stream_from_a_writes_operation_time_has_that_write(db):
     assert [event["documentKey"] for event in reply["cursor"]["firstBatch"]] == [{"_id": 0}]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @racing(sharded=True)
 async def test_a_snapshot_includes_the_commit_that_its_router_has_acknowledged(db):
     await db.insert([{"_id": 0}])
@@ -407,7 +406,7 @@ async def test_a_catalog_change_applies_to_the_replacement_of_its_collection(db,
     assert len((await db.run({"listIndexes": "c"}))["cursor"]["firstBatch"]) == indexes
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_generated_interleavings(seed):
     assert InterleavingScenario(seed).run().operations

@@ -13,7 +13,6 @@ from parity.topology_commands import COMMANDS
 from psdb_router.commands.routes import ROUTES
 from support.sources import ROOT
 
-pytestmark = pytest.mark.slow
 WITHOUT_COMMAND = {
     *("dbStats", "dropDatabase", "getMore", "listCollections"),  # they name no collection to place
     "splitVector",  # it refuses a sharded collection; see test_partitioned_reads
@@ -27,25 +26,25 @@ def test_every_routed_command_runs_in_each_placement():
     assert ROUTES.keys() - {next(iter(each)) for each in COMMANDS.values()} == WITHOUT_COMMAND
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_placements_give_the_same_answers(seed):
     assert topologies.compare(seed)[1] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_optimizations_and_thresholds_change_no_answer():
     assert itself.main(["--count", str(2 * len(itself.ROTATION))]) == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_generated_reads_equal_the_reference_and_use_every_optimization():
     assert tester.main(["--count", "20"]) == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_reads_can_be_compared_with_a_checkout():
     totals = Counter()
     assert tester.compare_with_release(1, ROOT, totals)[1] == []
@@ -53,13 +52,13 @@ def test_reads_can_be_compared_with_a_checkout():
     assert totals["bytes"] > 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_the_calls_of_reads_do_not_depend_on_the_process():
     assert tester.compare_costs(0, ROOT)[1] == []
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_no_spelling_scans_a_large_collection():
     scenarios = enumerate(map(Scenario, range(1000)))

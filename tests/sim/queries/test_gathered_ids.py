@@ -28,8 +28,7 @@ PIPELINES = [
 ]
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_ids_give_the_answers_and_counts_of_records(monkeypatch):
     batches, batch_of = [], gathering.GatheringReader.gather_ids
 
@@ -78,7 +77,6 @@ def test_ids_give_the_answers_and_counts_of_records(monkeypatch):
     scenario()
 
 
-@pytest.mark.slow
 def test_idle_cursors_share_a_bound_on_their_ranges(monkeypatch):
     ranges, read_range = [], gathering.GatheringReader._read_range
 

@@ -14,7 +14,7 @@ from sim.cluster import SimCluster
 from sim.script import play
 from support.slices import sample
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 LSID = {"id": Binary(bytes(16), 4)}
 MINUTE = 60.0

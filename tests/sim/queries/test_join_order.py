@@ -9,7 +9,6 @@ from parity.reads import scripts
 from parity.reads.queries import CASELESS
 from parity.simulated import simulated
 
-pytestmark = pytest.mark.slow
 USERS, COUNT = 100, 600
 EVENTS = [
     {"_id": n, "user": n % USERS, "at": n, "kind": n % 7 > 0, "rank": -n, "name": "aB"[n // 300]}
@@ -19,7 +18,7 @@ NEWEST = {"key": {"user": 1, "at": -1}, "name": "newest"}
 BY_USER = {"localField": "_id", "foreignField": "user"}
 
 
-@pytest.fixture(params=[False, pytest.param(True, marks=pytest.mark.workload)])
+@pytest.fixture(params=[False, pytest.param(True, marks=pytest.mark.long)])
 def run(request):
     """Return a function that runs commands, and returns the last one's results and cost."""
     with simulated(sharded=request.param) as (deployment, _):

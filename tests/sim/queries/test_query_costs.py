@@ -14,7 +14,7 @@ from psdb_query.columnar.decimals import Scaled
 from psdb_router.writes.sharded_writes import WriteBatch
 from psdb_server import query_contexts
 
-pytestmark = [pytest.mark.slow, pytest.mark.workload]
+pytestmark = pytest.mark.long
 COUNT = 1200
 MOVE = {"moveRange": "d.c", "min": {"_id": 600}, "max": {"_id": MaxKey()}, "waitForDelete": True}
 ONE = {"$match": {"_id": 7}}

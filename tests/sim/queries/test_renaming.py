@@ -13,7 +13,7 @@ from parity.reads.scenarios import Scenario
 from parity.simulated import simulated
 from psdb_query.switches import QUERY_OPTIMIZATIONS
 
-pytestmark = [pytest.mark.slow, pytest.mark.workload]
+pytestmark = pytest.mark.long
 MISLEADING = {"n": "metadata", "t": "contextScore", "s": "functionName", "A": "$$"}
 NEUTRAL = {"n": "metodata", "t": "contextScope", "s": "functoorName", "A": "$#"}
 """These have the same lengths and sort alike."""

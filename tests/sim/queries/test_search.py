@@ -17,7 +17,7 @@ from support.slices import seeds
 from support.thresholds import draw_thresholds, shrunk
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds("PSDB_SIM_SEEDS", 1, 8))
 def test_every_member_agrees_with_a_naive_search(seed: int) -> None:
     async def script(replicas: SimReplicas) -> None:

@@ -11,7 +11,6 @@ from psdb_base.errors import Code
 from psdb_query.stages.spilling import ExternalSort
 from psdb_query.stages.streaming.match import PrefilterStage
 
-pytestmark = pytest.mark.slow
 COUNT, LOCAL = 5000, 100
 EVENTS = [{"_id": n, "k": n % 20, "u": n % 500, "rare": n % 499 == 0} for n in range(COUNT)]
 TIMED = [{"_id": n, "t": n, "k": n % 20, "m": n % 5, "a": [n]} for n in range(COUNT)]
@@ -41,7 +40,7 @@ FIRST_OF_EACH = {"$group": {"_id": "$k", "t": {"$first": "$t"}, "n": {"$sum": 1}
 SAME_K, ABOVE = {"$eq": ["$k", "$$k"]}, {"$gt": ["$u", "$$i"]}
 
 
-@pytest.fixture(scope="module", params=[False, pytest.param(True, marks=pytest.mark.workload)])
+@pytest.fixture(scope="module", params=[False, pytest.param(True, marks=pytest.mark.long)])
 def read(request):
     """Return a function from a collection and stages to their results and their cost."""
     setup = [("admin", {"shardCollection": "d.e", "key": {"_id": "hashed"}})] * request.param
@@ -179,7 +178,7 @@ def test_a_few_cheap_queries_do_not_pay_for_all_large_documents(read):
     assert not cost["uses", "prefixCache"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_full_read_involves_no_shard_that_the_queries_leave_alone():
     stage = join("e", where(ABOVE), {"$count": "n"}, **BY_K)
     script = [
@@ -297,7 +296,7 @@ def test_a_broad_range_is_counted_instead_of_queried(read):
     assert cost["documents"] == COUNT + LOCAL
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_failed_full_read_leaves_the_join_to_its_queries(read):
     found, cost = read("c", join("fragile", where({"$and": [SAME_K, ABOVE]})))
     assert joined_ids(found) == list(map(SAME_AND_ABOVE, range(LOCAL)))

@@ -15,7 +15,6 @@ from parity.simulated import simulated
 from psdb_store.records.zone_map import ZONE_RECORDS, ZoneMap
 from support.thresholds import shrunk
 
-pytestmark = pytest.mark.slow
 HOSTS, SHORT = 4, 256
 """The series, and the times of the short history. Both end at the same place in a zone."""
 DAY_MS = 86_400_000
@@ -362,7 +361,7 @@ def test_the_zones_of_deleted_measurements_are_dropped(member):
     assert [zone.count for zone in collection.zone_map.zones.values()] == [1]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_generated_reads_are_the_same_without_each_switch():
     uses = Counter()
     assert tester.compare_series(0, uses)[1] == []

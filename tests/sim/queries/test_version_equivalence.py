@@ -9,8 +9,7 @@ import pytest
 from parity import itself
 
 
-@pytest.mark.slow
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("version", ["7.0", "8.0"])
 def test_optimizations_apply_and_change_no_answer(version):

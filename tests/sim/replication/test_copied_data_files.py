@@ -28,7 +28,7 @@ def _copy(source: SimNode, target: SimNode) -> None:
     target.machine.disk = source.machine.disk.copy()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("original_is_up", [True, False])
 @pytest.mark.parametrize("of_primary", [True, False])
 def test_a_member_is_brought_up_to_date_by_a_copy_of_another(
@@ -103,7 +103,7 @@ def test_a_copy_of_a_single_member_set_is_not_a_second_primary() -> None:
     SimReplicas(1).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_data_directory_restored_in_place_works_as_before() -> None:
     """The directory is at its original address, so no other member has its id."""
 

@@ -148,7 +148,7 @@ def test_event_loop_stalls_cause_no_election(who: str) -> None:
     Trio().run(busy)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("who", ["primary", "secondaries"])
 def test_stalls_cause_elections_without_liveness_signals(who: str) -> None:
     """A control experiment for the previous test."""
@@ -161,7 +161,7 @@ def test_stalls_cause_elections_without_liveness_signals(who: str) -> None:
     Trio(speaks=False).run(busy)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_stopped_primary_is_replaced() -> None:
     async def stop(trio: Trio) -> None:
         primary = trio.primary()
@@ -171,7 +171,7 @@ def test_a_stopped_primary_is_replaced() -> None:
     Trio().run(stop)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_primary_whose_loop_hangs_is_replaced() -> None:
     async def stop(trio: Trio) -> None:
         primary = trio.primary()
@@ -182,7 +182,7 @@ def test_a_primary_whose_loop_hangs_is_replaced() -> None:
     Trio().run(stop)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("deaf", [False, True])
 def test_a_primary_cut_off_one_way_is_replaced(deaf: bool) -> None:
     async def cut(trio: Trio) -> None:
@@ -197,7 +197,7 @@ def test_a_primary_cut_off_one_way_is_replaced(deaf: bool) -> None:
     Trio().run(cut)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_primary_whose_disk_hangs_steps_down() -> None:
     async def hang(trio: Trio) -> None:
         primary = trio.primary()

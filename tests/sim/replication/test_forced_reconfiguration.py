@@ -83,7 +83,7 @@ def test_a_returning_majority_cannot_overwrite_the_new_history():
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_most_recent_survivor_is_the_seed_even_if_it_cannot_be_primary():
     async def script(replicas):
         primary, (behind, ahead, *rest) = replicas.primary(), replicas.others()
@@ -102,8 +102,7 @@ def test_the_most_recent_survivor_is_the_seed_even_if_it_cannot_be_primary():
     SimReplicas(5).run(script)
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_locked_member_moves_its_files_aside_only_after_the_unlock():
     async def script(replicas):
         locked = replicas.primary()
@@ -145,7 +144,7 @@ def test_all_members_move_to_new_addresses():
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_forcing_a_copy_leaves_the_original_set_alone():
     async def script(replicas):
         primary = replicas.primary()
@@ -183,7 +182,7 @@ def test_a_refused_configuration_changes_nothing():
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_standalone_that_only_reads_rejoins_and_loses_its_uncommitted_entries():
     async def script(replicas):
         primary, others = replicas.primary(), replicas.others()
@@ -239,7 +238,7 @@ def test_a_standalone_that_wrote_rejoins_only_explicitly(way_back):
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_standalone_can_become_the_seed_of_a_running_set_that_took_no_write():
     async def script(replicas):
         await insert(replicas, replicas.primary(), 1)
@@ -256,7 +255,7 @@ def test_a_standalone_can_become_the_seed_of_a_running_set_that_took_no_write():
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds("PSDB_FORCED_SEEDS", 3, 24))
 def test_forced_reconfigurations_under_faults(seed):
     """Members fail and return around forces. The last force decides the history of all."""

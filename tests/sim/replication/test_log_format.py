@@ -134,7 +134,7 @@ def test_the_format_is_upgraded_when_the_last_old_member_is_replaced(
     run(replicas.loop, main())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_new_set_starts_with_a_format_that_all_members_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -161,7 +161,7 @@ def test_a_change_of_documents_users_or_constraints_warns(body):
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_profiler_of_a_configuration_file_writes_nothing():
     async def script(replicas):
         node = await stopped_secondary(replicas)
@@ -175,7 +175,7 @@ def test_the_profiler_of_a_configuration_file_writes_nothing():
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_index_survives_the_rollback_of_the_entries_that_it_was_built_on():
     async def script(replicas):
         primary, others = replicas.primary(), replicas.others()
@@ -204,7 +204,7 @@ def test_an_index_survives_the_rollback_of_the_entries_that_it_was_built_on():
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_later_write_keeps_the_order_of_index_changes():
     async def script(replicas):
         node = await stopped_secondary(replicas)
@@ -223,7 +223,7 @@ def test_a_later_write_keeps_the_order_of_index_changes():
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_emptied_member_copies_the_index_of_a_rolling_build():
     async def script(replicas):
         await insert(replicas, replicas.primary(), 1)
@@ -243,7 +243,7 @@ def test_an_emptied_member_copies_the_index_of_a_rolling_build():
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["running", "stopped"])
 def test_a_backup_has_the_index_changes_of_a_standalone(source):
     async def script(replicas):
@@ -275,7 +275,7 @@ def test_a_backup_has_the_index_changes_of_a_standalone(source):
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_prepared_transaction_does_not_hold_up_the_standalone():
     async def script(replicas):
         primary, node = replicas.primary(), replicas.others()[0]
@@ -300,7 +300,7 @@ def test_a_prepared_transaction_does_not_hold_up_the_standalone():
     SimReplicas(3).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_replicated_text_index_replaces_a_members_own():
     def text(field):
         return {"createIndexes": "c", "indexes": [{"key": {field: "text"}, "name": field}]}

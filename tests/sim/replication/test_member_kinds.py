@@ -47,7 +47,7 @@ async def concern_error(replicas, primary, w):
 # -- arbiters --------------------------------------------------------------------------------------
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {}, ARBITER)
 async def test_an_arbiter_hands_over_the_writes_of_a_lost_primary(replicas, one, two, arbiter):
     await fill(replicas, one, range(100))
@@ -90,7 +90,7 @@ async def test_an_arbiter_keeps_only_what_a_member_lacks(replicas, one, two, arb
     assert not holds(b'"lacking"')
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {}, ARBITER)
 async def test_a_numeric_write_concern_does_not_count_an_arbiter(replicas, one, two, arbiter):
     assert [await concern_error(replicas, one, w) for w in (2, 3)] == [None, 100]
@@ -98,7 +98,7 @@ async def test_a_numeric_write_concern_does_not_count_an_arbiter(replicas, one, 
     assert [await concern_error(replicas, one, w) for w in (1, "majority", 2)] == [None, None, 64]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {}, ARBITER)
 async def test_a_full_arbiter_stops_acknowledging_until_the_member_returns(
     replicas, one, two, arbiter
@@ -126,7 +126,7 @@ async def test_a_full_arbiter_stops_acknowledging_until_the_member_returns(
     assert await concern_error(replicas, one, "majority") is None
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {}, ARBITER)
 async def test_removing_the_lost_member_frees_a_full_arbiter(replicas, one, two, arbiter):
     await command(replicas, one, DEFAULT_CONCERN)
@@ -137,7 +137,7 @@ async def test_removing_the_lost_member_frees_a_full_arbiter(replicas, one, two,
     assert await concern_error(replicas, one, "majority") is None
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {})
 async def test_an_arbiter_joins_a_trimmed_log_without_data(replicas, one, two):
     await fill(replicas, one, range(200))
@@ -154,7 +154,7 @@ async def test_an_arbiter_joins_a_trimmed_log_without_data(replicas, one, two):
     assert await code_of(command(replicas, arbiter, {"_psdbBackupBegin": 1})) == 13436
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {}, ARBITER)
 async def test_a_member_that_is_added_as_the_other_kind_starts_over(replicas, one, two, third):
     await command(replicas, one, DEFAULT_CONCERN)
@@ -176,7 +176,7 @@ async def test_the_directory_of_an_arbiter_is_no_standalone(replicas, one, two, 
             pass
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {}, {}, {}, ARBITER)
 async def test_a_forced_configuration_keeps_the_entries_of_an_arbiter(replicas, one, *others):
     *lost, behind, arbiter = others
@@ -197,7 +197,7 @@ async def test_a_forced_configuration_keeps_the_entries_of_an_arbiter(replicas, 
 # -- delayed members -------------------------------------------------------------------------------
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, DELAYED, options=replace(SMALL, queue_bytes=1000, recent_bytes=0))
 async def test_a_delayed_member_acknowledges_at_once_and_applies_later(replicas, one, delayed):
     began = replicas.loop.time()
@@ -216,7 +216,7 @@ async def test_a_delayed_member_acknowledges_at_once_and_applies_later(replicas,
     await replicas.until(lambda: "later" in ids(delayed))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {}, DELAYED)
 async def test_a_delayed_member_hands_over_without_applying(replicas, one, two, delayed):
     two.cut_power()
@@ -227,7 +227,7 @@ async def test_a_delayed_member_hands_over_without_applying(replicas, one, two, 
     assert (ids(two), ids(delayed)) == (set(range(20)), set())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {}, DELAYED)
 async def test_a_drop_can_be_undone_from_a_delayed_member(replicas, one, two, delayed):
     await fill(replicas, one, range(5))
@@ -246,7 +246,7 @@ async def test_a_drop_can_be_undone_from_a_delayed_member(replicas, one, two, de
     assert ids(delayed) == set()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {}, options=StoreOptions())
 async def test_a_new_delayed_member_starts_with_the_current_data(replicas, one, two):
     await fill(replicas, one, range(300))
@@ -264,7 +264,7 @@ async def test_a_new_delayed_member_starts_with_the_current_data(replicas, one, 
     assert (ids(delayed), states.REMOVED in seen) == (set(range(300)), False)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, DELAYED, options=replace(SMALL, queue_bytes=1000))
 async def test_a_delayed_member_that_is_forced_to_lead_applies_its_log(replicas, one, delayed):
     await fill(replicas, one, range(100))

@@ -8,7 +8,7 @@ import pytest
 
 from sim.replicas import SimReplicas, set_of
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 BACK_SECONDS_MAX = 5.0
 """The time to reconnect and to hold an election, whose timeout is 1 to 1.5 s."""

@@ -15,8 +15,7 @@ from support.slices import seeds
 SEEDS = seeds("PSDB_REPLICA_SEEDS", 1, 4)
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_replica_set_keeps_its_guarantees(seed: int) -> None:
@@ -28,8 +27,7 @@ def test_a_replica_set_keeps_its_guarantees(seed: int) -> None:
     assert result.elections > 1
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_seed_repeats_every_step() -> None:
     first = run_seed(38, seconds=15.0)

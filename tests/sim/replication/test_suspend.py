@@ -44,7 +44,7 @@ def test_a_write_retried_after_a_suspend_takes_effect_once() -> None:
     play(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_session_records_expire_after_30_minutes_awake() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()
@@ -60,7 +60,7 @@ def test_session_records_expire_after_30_minutes_awake() -> None:
     play(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_replica_set_wakes_up_with_its_primary() -> None:
     async def script(replicas: SimReplicas) -> None:
         primary, term = replicas.primary(), set_of(replicas.primary()).term

@@ -13,7 +13,7 @@ from sim.workloads.transaction_workload import TransactionScenario
 from sim.workloads.workload import Violation
 from support.slices import seeds
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 SEEDS = seeds("PSDB_TRANSACTION_SEEDS", 1, 3)
 

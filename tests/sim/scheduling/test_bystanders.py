@@ -11,7 +11,7 @@ from sim.loop import SimLoop, run
 from support.sim_bystanders import BUDGET, Incident, insert
 from support.slices import sample
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("seed", sample(range(24), 6))

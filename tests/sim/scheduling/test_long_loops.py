@@ -62,7 +62,7 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize("sharded", [False, pytest.param(True, marks=pytest.mark.workload)])
+@pytest.mark.parametrize("sharded", [False, pytest.param(True, marks=pytest.mark.long)])
 @pytest.mark.parametrize("name", CASES)
 def test_a_long_loop_pauses(monkeypatch, name, sharded):
     monkeypatch.delattr(Scripts, "run")

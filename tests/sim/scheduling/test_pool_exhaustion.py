@@ -13,7 +13,7 @@ from psdb_world.ports import World
 from sim.cluster import SimCluster
 from sim.script import play
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 CONNECTIONS_MAX = 10
 CLIENTS = 3 * CONNECTIONS_MAX

@@ -10,7 +10,7 @@ from bson.int64 import Int64
 from sim.loop import SimLoop, run
 from support.sim_bystanders import BUDGET, Incident, insert
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 SIZE = 100_000
 UPDATE = {"updates": [{"q": {}, "u": {"text": "y" * SIZE}}]}
 

@@ -10,7 +10,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_router.pipelines import execution
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_deadline_during_the_import_of_numpy_closes_the_cursors_of_the_shards(monkeypatch):
     def interrupted():
         raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit")

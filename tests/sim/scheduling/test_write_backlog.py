@@ -20,7 +20,7 @@ def load(megabytes):
     return {"insert": "c", "documents": documents, "writeConcern": concern}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {}, options=StoreOptions())
 async def test_a_large_insert_reaches_its_wtimeout_while_replication_is_stalled(replicas, one, two):
     await insert(replicas, one, 0)
@@ -31,7 +31,7 @@ async def test_a_large_insert_reaches_its_wtimeout_while_replication_is_stalled(
         assert (reply["n"], reply["writeConcernError"]["code"]) == (count, 64)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @play({}, {}, options=StoreOptions())
 async def test_its_wtimeout_expires_before_a_lone_primary_steps_down(replicas, one, two):
     await insert(replicas, one, 0)
@@ -52,8 +52,7 @@ def test_the_bounds_follow_the_cache_size(cache, usual, stalled):
     assert (options.backlog_bytes, options.stalled_backlog_bytes) == (usual * MIB, stalled * MIB)
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_small_write_gets_its_turn_among_entries_beyond_the_bound():
     async def main(world):
         engine, order = await open_engine(world), []

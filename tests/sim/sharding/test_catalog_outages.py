@@ -13,8 +13,6 @@ from psdb_server.dispatch.error_labels import RESUMABLE_CHANGE_STREAM_ERROR
 from sim.client import statement_errors
 from sim.sharding.catalog_outages import READ_WRITE, error_of, scripted
 
-pytestmark = pytest.mark.slow
-workload = pytest.mark.workload
 FIND = {"find": "orders"}
 REVOKE = {"revokeRolesFromUser": "app", "roles": [READ_WRITE]}
 NO_MEMBER = Code.FAILED_TO_SATISFY_READ_PREFERENCE
@@ -73,7 +71,7 @@ async def test_a_restarted_router_works_with_one_config_server(cluster):
     assert (await error_of(client.command("missing", FIND))).code == NO_MEMBER
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_cached_users_are_renewed_by_a_secondary(cluster):
     client = await cluster.log_in()
@@ -82,7 +80,7 @@ async def test_cached_users_are_renewed_by_a_secondary(cluster):
     assert await keep_reading(cluster, client, 70) < AT_ONCE
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_an_entry_that_never_commits_does_not_disqualify_the_last_member(cluster):
     for node in cluster.config_servers()[1:]:
@@ -95,7 +93,7 @@ async def test_an_entry_that_never_commits_does_not_disqualify_the_last_member(c
     assert await keep_reading(cluster, await cluster.log_in(), 40) < AT_ONCE
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_a_hung_config_primary_stalls_no_cached_user(cluster):
     client = await cluster.log_in()
@@ -105,7 +103,7 @@ async def test_a_hung_config_primary_stalls_no_cached_user(cluster):
     assert await keep_reading(cluster, client, 70) < AT_ONCE
 
 
-@workload
+@pytest.mark.long
 @pytest.mark.parametrize("learns_by", ["own change", "login", "renewal"])
 def test_a_lagging_secondary_restores_no_access(learns_by):
     async def script(cluster):
@@ -128,7 +126,7 @@ def test_a_lagging_secondary_restores_no_access(learns_by):
     scripted(script)()
 
 
-@workload
+@pytest.mark.long
 @pytest.mark.parametrize("change", [REVOKE, {"dropUser": "app"}], ids=["revoke", "drop"])
 def test_a_removal_that_is_seen_before_its_commit_is_not_undone(change):
     async def script(cluster):
@@ -155,7 +153,7 @@ def test_a_removal_that_is_seen_before_its_commit_is_not_undone(change):
     scripted(script)()
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_a_secondary_answers_no_login_while_the_primary_is_merely_slow(cluster):
     isolate(cluster, cluster.config_servers()[2])
@@ -166,7 +164,7 @@ async def test_a_secondary_answers_no_login_while_the_primary_is_merely_slow(clu
     assert counts["usersInfo"] == 1
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_an_invalidation_discards_the_read_in_flight(cluster):
     client, accounts = await cluster.log_in(), cluster.router.node.accounts
@@ -189,7 +187,7 @@ async def test_an_invalidation_discards_the_read_in_flight(cluster):
     assert (await error_of(client.command("shop", FIND))).code == Code.UNAUTHORIZED
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_connections_share_one_cached_user(cluster):
     clients = [await cluster.log_in() for _ in range(10)]
@@ -203,14 +201,14 @@ async def test_connections_share_one_cached_user(cluster):
     assert not counts["usersInfo"]
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_the_router_repeats_a_failed_read_of_a_user(cluster):
     await fail_users_info(cluster, {"times": 2}, closeConnection=True)
     await (await cluster.log_in()).command("shop", FIND)
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_without_config_servers_users_expire_and_streams_can_resume(cluster):
     client, session = await cluster.log_in(), {"lsid": cluster.admin.lsid}
@@ -247,7 +245,7 @@ async def test_concurrent_clients_share_one_load_of_a_routing_table(cluster):
     assert counts["_configsvrGetRouting"] == len(built) == 1
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_a_shared_read_does_not_hide_a_new_database(cluster):
     first, second = await cluster.log_in("root"), await cluster.log_in("root")
@@ -269,7 +267,7 @@ async def test_a_shared_read_does_not_hide_a_new_database(cluster):
     await earlier
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_a_change_stream_pauses_without_a_config_primary(cluster):
     client, session = await cluster.log_in(), {"lsid": cluster.admin.lsid}
@@ -291,7 +289,7 @@ async def test_a_change_stream_pauses_without_a_config_primary(cluster):
     assert [key for _ in range(10) for key in await next_keys()] == [{"_id": 1}]
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_a_write_to_a_shard_that_is_down_fails_its_statements(cluster):
     """MongoDB 8.3 gives these replies."""
@@ -353,7 +351,7 @@ WITHOUT_A = [
 ]
 
 
-@workload
+@pytest.mark.long
 @pytest.mark.parametrize("state", ["down", "down before the router starts", "hung"])
 def test_no_request_needs_the_first_shard_without_its_data(state):
     async def script(cluster):
@@ -374,7 +372,7 @@ def test_no_request_needs_the_first_shard_without_its_data(state):
     scripted(script)()
 
 
-@workload
+@pytest.mark.long
 @scripted
 async def test_a_join_leaves_a_shard_whose_failure_is_not_yet_known(cluster):
     client = await cluster.log_in()

@@ -328,7 +328,7 @@ async def commit(cluster: SimCluster, document: Document) -> None:
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("phase", "outcome"),
     [("cloning", None), ("section", None), ("section", "committed"), ("catalogue", None)],
@@ -373,7 +373,7 @@ def test_a_shard_completes_work_started_by_an_earlier_release(
 # -- diagnostics ---------------------------------------------------------------------------------
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_current_op_shows_changes_in_progress() -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)

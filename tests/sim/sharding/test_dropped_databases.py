@@ -61,7 +61,7 @@ def before_the_end(
     monkeypatch.setattr(drop_database, "_commit", acting)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_concurrent_writes_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     """An insert between the shard's drop and the catalog update must not lose its database."""
 

@@ -56,7 +56,7 @@ class Cluster:
         return sum(member.server.traffic.bytes_out for member in self.deployment.primaries)
 
 
-@pytest.fixture(params=[(1, 300), pytest.param(("hashed", Int64(0)), marks=pytest.mark.workload)])
+@pytest.fixture(params=[(1, 300), pytest.param(("hashed", Int64(0)), marks=pytest.mark.long)])
 def cluster(request):
     with simulated(sharded=True, parameters={"orphanCleanupDelaySecs": 3600}) as (deployment, _):
         yield Cluster(deployment, *request.param)
@@ -81,7 +81,7 @@ def test_orphans_are_not_decoded(cluster, monkeypatch):
     assert cluster.run(count="c", query={"kind": 3}) == [0]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_planned_count_reads_no_records(cluster, monkeypatch):
     cluster.aggregate({"$group": {"_id": "$amount"}})
     cluster.run(update="c", updates=[{"q": {"user": 7, "_id": 7}, "u": {"$set": {"kind": 6}}}])
@@ -93,7 +93,7 @@ def test_a_planned_count_reads_no_records(cluster, monkeypatch):
     assert {record.peek()["_id"] for record in read if "kind" in record.peek()} <= {7}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_columns_follow_the_ownership(cluster):
     def total():
         before = cluster.donor.operations.counters.docs
@@ -111,7 +111,7 @@ def test_columns_follow_the_ownership(cluster):
         assert total()[0] == total()[0] == 2400
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_shards_group_and_join(cluster):
     group = {"$group": {"_id": "$user", "n": {"$sum": "$amount"}}}
     before = cluster.sent()
@@ -129,7 +129,7 @@ def test_shards_group_and_join(cluster):
     assert len(cluster.aggregate({"$unset": "user"}, group)) == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_groups_of_missing_and_collated_keys(cluster):
     names = [{"user": name} for name in (*"abcdefABCDEF", None)]
     cluster.run(insert="c", documents=[*names, {}])
@@ -146,7 +146,7 @@ def shard_users(cluster):
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_orphans_stay_hidden_when_the_mask_does_not_fit(cluster, monkeypatch):
     def check():
         total = {"$group": {"_id": None, "n": {"$sum": "$amount"}}}
@@ -167,7 +167,7 @@ def test_orphans_stay_hidden_when_the_mask_does_not_fit(cluster, monkeypatch):
     assert mask.size_bytes
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_each_shard_joins_its_own_keys(cluster):
     expected = cluster.aggregate(*JOIN)
     shard_users(cluster)
@@ -182,7 +182,7 @@ def test_each_shard_joins_its_own_keys(cluster):
     assert row["all"] == [event["user"] for event in EVENTS]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_shards_join_through_a_hashed_index(cluster):
     cluster.admin(shardCollection="db.people", key={"number": "hashed"})
     people = [{"number": n, "country": n % 2, "name": "x" * 400} for n in range(600)]
@@ -193,7 +193,7 @@ def test_shards_join_through_a_hashed_index(cluster):
     assert cluster.sent() - before < 30 * len(EVENTS)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_range_is_deleted_while_a_shard_joins_it(cluster, monkeypatch):
     expected, lookup = cluster.aggregate(*JOIN), Foreign.lookup
     cluster.admin(shardCollection="db.users", key={"_id": 1})
@@ -211,7 +211,7 @@ def test_a_range_is_deleted_while_a_shard_joins_it(cluster, monkeypatch):
     assert cluster.donor.storage.engine.collection("db", "users").count == 200
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_explain_names_the_shards_that_join(cluster):
     def explained():
         command = {
@@ -230,7 +230,7 @@ def test_explain_names_the_shards_that_join(cluster):
     assert explained() == [("$lookup", 2, 500), ("$group", 2, 4), *merging]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_all_shards_get_the_same_random_variable(cluster):
     let = {"q": {"$rand": {}}}
     found = cluster.run(find="c", projection={"q": "$$q"}, let=let)
@@ -244,7 +244,7 @@ def test_all_shards_get_the_same_random_variable(cluster):
     assert first != second
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_single_owner_rejects_an_array_as_shard_key(cluster):
     cluster.admin(shardCollection="db.one", key={"k": 1})
     documents = [{"k": 1}, {"k": [1]}, {"k": 2}]
@@ -268,7 +268,7 @@ def test_a_large_delete_leaves_fewer_segments(monkeypatch):
         assert segments() == 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_uneven_deletes_leave_no_fragments(monkeypatch):
     monkeypatch.setattr(cache, "SEGMENT_RECORDS", 512)
     rng = random.Random(0)
@@ -283,7 +283,7 @@ def test_uneven_deletes_leave_no_fragments(monkeypatch):
             assert len(collection.column_cache._segments) <= 1.5 * collection.count / 512 + 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_router_passes_a_block_on_without_decoding_it(cluster, monkeypatch):
     expected = [{"_id": 0, "n": 1200}, {"_id": 1, "n": 1200}]
     decoded, decode = [], bson_codec.try_decode_batch
@@ -292,7 +292,7 @@ def test_a_router_passes_a_block_on_without_decoding_it(cluster, monkeypatch):
     assert len(decoded) < 10
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_client_cannot_give_encoded_documents(cluster):
     inner = [{"$documents": array_of([bson_codec.encode({})])}]
     for name, stages in ((1, inner), ("c", [{"$unionWith": {"pipeline": inner}}, {"$count": "n"}])):

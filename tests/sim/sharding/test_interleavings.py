@@ -116,7 +116,7 @@ def cut_off(trial: Scripted, node: SimNode, name: str) -> None:
             trial.fabric.cut(node.name, other.name)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_read_view_waits_for_earlier_prepared_transactions() -> None:
     async def script(trial: Scripted) -> None:
         client, near, _ = await begin(trial)
@@ -135,7 +135,7 @@ def test_a_read_view_waits_for_earlier_prepared_transactions() -> None:
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_write_that_became_a_transaction_is_sent_to_the_next_primary() -> None:
     async def script(trial: Scripted) -> None:
         _, near, _ = await begin(trial)
@@ -154,7 +154,7 @@ def test_a_write_that_became_a_transaction_is_sent_to_the_next_primary() -> None
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_possibly_deposed_primary_does_not_report_absence() -> None:
     """Its successor may have prepared or committed the transaction, or have the collection."""
     session: Document = {"lsid": SESSION.document, "txnNumber": Int64(1), "autocommit": False}
@@ -192,7 +192,7 @@ def test_a_possibly_deposed_primary_does_not_report_absence() -> None:
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_unawaited_entry_does_not_prove_leadership(monkeypatch: pytest.MonkeyPatch) -> None:
     settle = replicated_writes.settle
 
@@ -214,7 +214,7 @@ def test_an_unawaited_entry_does_not_prove_leadership(monkeypatch: pytest.Monkey
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_prepare_vote_waits_for_its_commit() -> None:
     async def script(trial: Scripted) -> None:
         client, _, far = await begin(trial)
@@ -234,7 +234,7 @@ def test_a_prepare_vote_waits_for_its_commit() -> None:
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_read_on_another_shard_may_be_rolled_back() -> None:
     async def script(trial: Scripted) -> None:
         client, _, far = await begin(trial)
@@ -259,7 +259,7 @@ def test_a_read_on_another_shard_may_be_rolled_back() -> None:
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_commit_fails_after_recovery_reported_an_abort() -> None:
     async def script(trial: Scripted) -> None:
         client, *_ = await begin(trial)
@@ -272,7 +272,7 @@ def test_a_commit_fails_after_recovery_reported_an_abort() -> None:
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_commit_is_retried_after_its_coordinator_is_gone() -> None:
     async def script(trial: Scripted) -> None:
         client, near, _ = await begin(trial)
@@ -289,7 +289,7 @@ def test_a_commit_is_retried_after_its_coordinator_is_gone() -> None:
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_migration_does_not_copy_a_partial_transaction() -> None:
     async def script(trial: Scripted) -> None:
         client, near, _ = await begin(trial)
@@ -312,7 +312,7 @@ def test_a_migration_does_not_copy_a_partial_transaction() -> None:
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["moveChunk", "movePrimary"])
 def test_a_migration_sends_no_uncommitted_write(command: str) -> None:
     async def script(trial: Scripted) -> None:

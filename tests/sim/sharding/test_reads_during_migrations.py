@@ -10,7 +10,6 @@ from bson import MaxKey
 from parity.reads.scripts import run, sender
 from parity.simulated import simulated
 
-pytestmark = pytest.mark.slow
 MOVE = {"moveRange": "d.c", "min": {"_id": 5}, "max": {"_id": MaxKey()}, "toShard": "shard1"}
 SETUP = [
     ("admin", {"enableSharding": "d", "primaryShard": "shard0"}),
@@ -28,7 +27,7 @@ def test_a_distinct_scan_among_orphans_keeps_the_group_of_a_missing_field():
         assert list(run(sender(deployment), script)) == [[{"_id": None}, {"_id": 1}]]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_router_retries_a_snapshot_read_whose_time_it_chose():
     join = {"$lookup": {"from": "c", "localField": "_id", "foreignField": "_id", "as": "j"}}
     reads = [

@@ -16,7 +16,7 @@ from sim.cluster import SimCluster
 from sim.script import play
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("flags", [MORE_TO_COME, MORE_TO_COME | CHECKSUM_PRESENT])
 def test_an_unacknowledged_write_reaches_the_shard(flags: int) -> None:
     async def script(cluster: SimCluster) -> None:
@@ -33,7 +33,7 @@ def test_an_unacknowledged_write_reaches_the_shard(flags: int) -> None:
     play(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_many_clients_share_the_routers_connections() -> None:
     async def script(cluster: SimCluster) -> None:
         clients = [cluster.client(f"client{number}", seed=number) for number in range(20)]
@@ -87,7 +87,7 @@ def test_a_partition_fails_pending_requests_and_then_heals() -> None:
     play(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_slow_server_is_waited_for() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()

@@ -11,8 +11,7 @@ from sim.workloads.workload import Violation
 from support.slices import sample
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seeds", sample([(0,), (0, 112)]), ids=str)
 def test_no_document_is_lost_or_duplicated(seeds):

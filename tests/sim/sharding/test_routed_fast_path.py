@@ -10,7 +10,6 @@ from bson.int64 import Int64
 
 from parity.simulated import simulated
 
-pytestmark = pytest.mark.slow
 REPEATS = 30
 SESSION = {"id": Binary(bytes(16), 4)}
 MORE = {"$inc": {"n": 1}}
@@ -74,7 +73,7 @@ def test_a_retried_write_takes_effect_once(cluster, command, requests, inserted)
     assert documents[1]["n"] == (0 if inserted else REPEATS + 1)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_repeated_update_may_change_the_shard_key(cluster):
     def update(old, change):
         command = {"update": "c", "updates": [{"q": {"k": old, "_id": 1}, "u": change}]}
@@ -88,7 +87,7 @@ def test_a_repeated_update_may_change_the_shard_key(cluster):
     assert len(cluster.documents()) == 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [

@@ -28,8 +28,7 @@ SEEDS = seeds("PSDB_SHARDED_SEEDS", 1, 4)
 SEEDS_UNTIL_FOUND = 40
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_sharded_cluster_keeps_its_guarantees(seed: int) -> None:
@@ -41,7 +40,6 @@ def test_a_sharded_cluster_keeps_its_guarantees(seed: int) -> None:
     assert result.scans > 0
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.long  # test_interleavings.py covers two-phase commit in `make test`
 @pytest.mark.parametrize("seed", SEEDS)

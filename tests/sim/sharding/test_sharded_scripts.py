@@ -24,7 +24,7 @@ from support.sim_sharded_scripts import Scripted, run
 from support.slices import sample
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_catalog_follows_the_members_of_the_sets() -> None:
     """A server that starts later finds a set even if all its original members are gone."""
 
@@ -105,7 +105,7 @@ def test_a_change_completes_without_its_client() -> None:
     play(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_shard_with_stale_metadata_can_donate_a_received_range(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -125,7 +125,7 @@ def test_a_shard_with_stale_metadata_can_donate_a_received_range(
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_recipient_that_missed_the_outcome_requests_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """The recipient must not block the next migration, even if the outcome is forgotten."""
 
@@ -160,8 +160,7 @@ def test_a_recipient_that_missed_the_outcome_requests_it(monkeypatch: pytest.Mon
     run(script)
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("how", sample([{"sort": {"n": 1, "k": -1}}, {}, {"sort": {"k": 1}}]))
 def test_a_secondary_cursor_is_killed_before_its_range_is_deleted(how: Document) -> None:
     async def script(trial: Scripted) -> None:
@@ -209,7 +208,7 @@ def test_a_secondary_cursor_is_killed_before_its_range_is_deleted(how: Document)
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_unreachable_shards_and_config_servers() -> None:
     """Requests succeed where possible, and otherwise fail in time with MongoDB's errors."""
 
@@ -280,7 +279,7 @@ def test_unreachable_shards_and_config_servers() -> None:
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("change", ["movePrimary", "shardCollection"])
 def test_no_data_is_assigned_to_a_concurrently_removed_shard(
     monkeypatch: pytest.MonkeyPatch, change: str
@@ -309,7 +308,7 @@ def test_no_data_is_assigned_to_a_concurrently_removed_shard(
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_step_down_before_serving_stops_resumed_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     taken_up = server.ConfigServer.on_step_up
 

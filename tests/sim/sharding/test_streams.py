@@ -22,8 +22,7 @@ SEEDS = seeds("PSDB_STREAM_SEEDS", 1, 2)
 SEEDS_UNTIL_FOUND = 40
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_events_reproduce_the_stored_data(seed: int) -> None:
@@ -34,7 +33,6 @@ def test_events_reproduce_the_stored_data(seed: int) -> None:
     assert result.events > 0
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_seed_301_a_copy_takes_its_new_id_on_a_slow_disk() -> None:
     assert StreamScenario(301).run().events > 0

@@ -80,8 +80,7 @@ def test_write_skew_is_allowed_and_counted() -> None:
     assert check(history, {"x": ["2"], "y": ["1"]}) == 2
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_write_skew_happens() -> None:
     """Otherwise the workload would have too little concurrency to expose forbidden anomalies."""

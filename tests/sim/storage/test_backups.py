@@ -27,10 +27,8 @@ from support.sim_backups import ITEMS_NS, all_at, move_upper_half, restored_item
 from support.sim_sharded_scripts import run
 from support.slices import seeds
 
-pytestmark = pytest.mark.slow
 
-
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", seeds("PSDB_BACKUP_SEEDS", 2, 12))
 def test_a_restore_to_any_time_equals_the_model(seed):
@@ -74,7 +72,7 @@ def listed(trial, nodes=None):
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_a_backup_does_not_wait_for_the_commit_of_a_migration(monkeypatch, when):
     async def script(trial):
@@ -102,7 +100,7 @@ def test_a_backup_does_not_wait_for_the_commit_of_a_migration(monkeypatch, when)
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_router_that_dies_in_a_backup_leaves_nothing_locked():
     async def script(trial):
         dying, surviving = trial.router_client(), trial.router_client()
@@ -125,7 +123,7 @@ def test_a_router_that_dies_in_a_backup_leaves_nothing_locked():
     run(script, first=1)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_time_that_the_journals_do_not_prove_is_refused():
     async def script(trial):
         client = trial.router_client()
@@ -161,7 +159,7 @@ def test_a_time_that_the_journals_do_not_prove_is_refused():
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_entries_that_were_rolled_back_are_not_restored():
     async def script(trial):
         client = trial.router_client()
@@ -186,7 +184,7 @@ def test_entries_that_were_rolled_back_are_not_restored():
     run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_shards_that_come_and_go_after_the_backup():
     async def script(trial):
         client = trial.router_client()
@@ -229,7 +227,7 @@ ACCIDENTS = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("name", [*ACCIDENTS, "transaction"])
 def test_a_command_on_two_shards_is_listed_once_and_undone(name):
     async def script(trial):

@@ -28,7 +28,7 @@ def test_horizons_stay_only_with_the_addresses(hosts):
     assert ("horizons of rs are discarded" in str(said)) == bool(hosts)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("jump_ms", [60_000, -60_000])
 def test_a_date_near_a_clock_jump_is_exact_or_refused(jump_ms):

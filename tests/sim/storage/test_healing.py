@@ -76,7 +76,7 @@ def own_row(node):
     return next(row for row in status.status(set_of(node))["members"] if row.get("self"))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("count", sample([3, 2]))
 def test_a_primary_that_reads_damage_steps_down_and_heals(count):
     async def script(replicas):
@@ -93,7 +93,7 @@ def test_a_primary_that_reads_damage_steps_down_and_heals(count):
     replicas_with(count).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_background_verification_starts_the_healing():
     async def script(replicas):
         await saved(replicas)
@@ -133,7 +133,7 @@ MISTAKES = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("options", sample([PAGED, StoreOptions()]), ids=["paged", "small"])
 @pytest.mark.parametrize("mistake", sample(MISTAKES, 2))
 def test_a_member_that_starts_with_damage_waits_for_a_copy(mistake, options):
@@ -167,7 +167,7 @@ def test_a_member_that_starts_with_damage_waits_for_a_copy(mistake, options):
     replicas_with(3, options).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("mistake", ["line", "entry"])
 def test_a_write_that_only_the_damaged_member_and_the_lost_primary_have_survives(mistake):
     async def script(replicas):
@@ -194,7 +194,7 @@ def test_a_write_that_only_the_damaged_member_and_the_lost_primary_have_survives
     replicas_with(3, StoreOptions()).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_initial_sync_from_a_damaged_primary_ends_with_a_sound_copy():
     async def script(replicas):
         await saved(replicas)
@@ -209,7 +209,7 @@ def test_an_initial_sync_from_a_damaged_primary_ends_with_a_sound_copy():
     replicas_with(3, replace(PAGED, oplog_bytes=0)).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_member_takes_no_copy_from_another_damaged_one():
     async def script(replicas):
         await saved(replicas)
@@ -229,7 +229,7 @@ def test_a_member_takes_no_copy_from_another_damaged_one():
     replicas_with(2).run(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_primary", sample([True, False]))
 def test_a_member_with_a_full_disk_leaves_and_rejoins(is_primary):
     async def script(replicas):
@@ -365,7 +365,7 @@ class BadDisks(ReplicaScenario):
         return engine.writer.failure is None and not engine.damage.errors
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds("PSDB_BAD_DISK_SEEDS", 2, 20))
 def test_a_set_keeps_its_guarantees_on_bad_disks(seed):
     BadDisks(seed).run()

@@ -16,7 +16,7 @@ from sim.cluster import SHARD_ADDRESS, SimCluster, SimNode
 from sim.script import play
 from sim.world import SimMachine
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def said(node: SimNode) -> dict[str, list[tuple[Any, ...]]]:

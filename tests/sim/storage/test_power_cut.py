@@ -29,7 +29,7 @@ from sim.workloads.scenario import Scenario, run_seed
 from sim.workloads.workload import Violation
 from support.slices import sample, seeds
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 FIRST = int(os.environ.get("PSDB_SIM_FIRST", "0"))
 SEEDS = seeds("PSDB_SIM_SEEDS", 1, 4, FIRST)

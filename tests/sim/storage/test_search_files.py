@@ -96,7 +96,7 @@ def counting(function: Any, scenario: Scenario, counter: str) -> Any:
     return counted
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_clean_restart_reads_no_document(play: Any) -> None:
     async def script(s: Scenario) -> None:
         for _ in range(2):
@@ -127,7 +127,7 @@ def test_after_a_crash_only_changed_documents_are_indexed(play: Any) -> None:
     play(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_files_of_another_time_give_no_stale_hits(play: Any) -> None:
     async def script(s: Scenario) -> None:
         states = []
@@ -159,7 +159,7 @@ def test_another_version_of_the_analyzers_rebuilds(play: Any, monkeypatch: Any) 
     play(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds("PSDB_SIM_SEEDS", 1, 6))
 def test_damaged_or_deleted_files_are_rebuilt(play: Any, seed: int) -> None:
     async def script(s: Scenario) -> None:
@@ -186,7 +186,7 @@ def test_damaged_or_deleted_files_are_rebuilt(play: Any, seed: int) -> None:
     play(script, seed, cache_bytes=0)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds("PSDB_SIM_SEEDS", 1, 6))
 def test_a_power_failure_while_saving(play: Any, seed: int) -> None:
     async def script(s: Scenario) -> None:
@@ -217,7 +217,7 @@ def test_an_index_that_cannot_be_written_stays_in_memory(play: Any) -> None:
     play(script, cache_bytes=0)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_memory_is_taken_from_the_cache_and_returned(play: Any) -> None:
     async def script(s: Scenario) -> None:
         async def cache() -> kit.Doc:
@@ -243,7 +243,7 @@ def test_the_memory_is_taken_from_the_cache_and_returned(play: Any) -> None:
     play(script, cache_bytes=100_000)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_fsync_lock_keeps_the_files_unchanged(play: Any) -> None:
     async def script(s: Scenario) -> None:
         await s.write()

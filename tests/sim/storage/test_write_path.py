@@ -80,7 +80,6 @@ def _new_rule(monkeypatch):
 
 
 @pytest.mark.sweep("validated")
-@pytest.mark.slow
 @pytest.mark.usefixtures("_new_rule")
 @pytest.mark.parametrize(
     "options", [{}, {"validator": {"absent": None}}], ids=["plain", "validated"]

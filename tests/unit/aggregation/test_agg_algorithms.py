@@ -49,7 +49,7 @@ def test_tables_are_sorted() -> None:
 # Sorting
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(
     st.lists(
         st.fixed_dictionaries({}, optional={"a": bson_values(), "b": bson_values()}), max_size=8
@@ -74,7 +74,7 @@ def test_sort_is_the_order_of_keys(docs: list[Doc], spec: Doc) -> None:
         assert list(map(id, top.finish())) == list(map(id, expected[:count]))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(st.lists(bson_values(), max_size=8), st.sampled_from([1, -1]))
 @settings(max_examples=examples(100), deadline=None)
 def test_sort_of_scalars_is_compare(values: list[Any], direction: int) -> None:
@@ -126,7 +126,7 @@ def test_a_position_that_is_also_a_field_name_is_ambiguous():
 # Keys and sums
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(bson_values(), bson_values())
 @example("x", Symbol("x"))
 @settings(max_examples=examples(150), deadline=None)
@@ -136,7 +136,7 @@ def test_keys_are_equal_when_values_are(left: Any, right: Any) -> None:
         assert hash(key_of(left)) == hash(key_of(right))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(st.lists(NUMBERS, max_size=20), st.integers(0, 20))
 @settings(max_examples=examples(150), deadline=None)
 def test_sums_do_not_depend_on_how_they_are_cut(values: list[Any], at: int) -> None:
@@ -155,7 +155,7 @@ def test_sums_do_not_depend_on_how_they_are_cut(values: list[Any], at: int) -> N
     assert encoded([{"": left.result()}]) == encoded([{"": whole.result()}])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(st.lists(st.floats(-1e300, 1e300), max_size=200))
 @settings(max_examples=examples(100), deadline=None)
 def test_sums_of_doubles_are_rounded_once(values: list[float]) -> None:
@@ -187,7 +187,7 @@ _STATES = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(
     st.sampled_from(sorted(_STATES)),
     st.lists(

@@ -58,7 +58,7 @@ def layouts_of(number: int) -> tuple[Layout, Layout]:
     return LAYOUTS[0], LAYOUTS[1 + number // SLICE % 3]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("number", range(0, len(CASES), SLICE))
 def test_case_on_one_and_three_shards(clusters: dict[int, Cluster], number: int) -> None:
     one = CASES[number]
@@ -87,7 +87,7 @@ def test_every_case_on_every_layout(clusters: dict[int, Cluster], layout: Layout
     assert unfit == 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(test_agg_properties.DOCS, test_agg_properties.PIPELINES, st.sampled_from(LAYOUTS[1:]))
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_random_pipelines_on_one_and_three_shards(

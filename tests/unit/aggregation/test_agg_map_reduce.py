@@ -39,7 +39,7 @@ def found(cluster: Cluster, name: str, db: str = "db") -> list[Doc]:
     return docs
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_inline(cluster: Cluster) -> None:
     assert run(cluster, {"inline": 1})["results"] == EXPECTED
     chosen = run(
@@ -91,7 +91,7 @@ def test_refused(cluster: Cluster, options: Doc, code: int) -> None:
     assert caught.value.code == code
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_long_one_has_a_time_limit(cluster: Cluster) -> None:
     with pytest.raises(MongoError) as caught:
         run(cluster, {"inline": 1}, map="function() { for (;;) {} }", maxTimeMS=300)

@@ -16,7 +16,7 @@ from psdb_query.pipeline_compiler import compile_pipeline
 from support.agg_kit import Case, compile_case, cut, encoded, make_world, run_case, run_split
 from support.slices import examples
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 Doc = dict[str, Any]
 

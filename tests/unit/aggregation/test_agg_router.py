@@ -86,7 +86,7 @@ def test_a_join_ignores_the_foreign_collections_collation(cluster: Cluster) -> N
     assert [doc["m"] for doc in found] == [[], []]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_join_without_an_index_reads_the_foreign_collection_once(
     cluster: Cluster, spread: str
 ) -> None:
@@ -129,7 +129,7 @@ PARTS_OF_IDS: list[tuple[list[Doc], list[Doc]]] = [
 ]  # fmt: skip
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("index", ["", "_id.day"])
 @pytest.mark.parametrize("kind", ["", "hashed", "ranged"])
 @pytest.mark.parametrize("way", ["collection", "view", "lookup"])
@@ -246,7 +246,7 @@ def little_memory(cluster: Cluster) -> Iterator[None]:
     router.parameters.set(BIG, before)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.usefixtures("little_memory")
 @pytest.mark.parametrize("stage", [
     {"$group": {"_id": "$v", "n": {"$sum": 1}}},
@@ -263,7 +263,7 @@ def test_the_routers_part_spills(cluster: Cluster, spread: str, stage: Doc) -> N
 # Writing
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_out_preserves_the_targets_definition(cluster: Cluster, spread: str) -> None:
     cluster.command({"create": "kept", "validator": {"v": {"$gte": 0}}, "collation": CI})
     cluster.command({"createIndexes": "kept", "indexes": [{"key": {"v": 1}, "name": "v_1"}]})
@@ -380,7 +380,7 @@ def sink(cluster: Cluster) -> str:
     return name
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.usefixtures("sink")
 @pytest.mark.parametrize("pipeline", LONG)
 def test_a_pipeline_that_writes_on_the_router_can_be_killed(
@@ -409,7 +409,6 @@ def test_a_pipeline_that_writes_on_the_router_can_be_killed(
     assert operations.running == {}
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("sink")
 @pytest.mark.parametrize("pipeline", LONG)
 def test_a_pipeline_that_writes_on_the_router_has_a_time_limit(
@@ -424,7 +423,6 @@ def test_a_pipeline_that_writes_on_the_router_has_a_time_limit(
     assert not [row for row in names if row["name"].startswith("tmp.agg_out")]
 
 
-@pytest.mark.slow
 def test_waiting_for_a_shard_ends_with_the_time_limit(cluster: Cluster, spread: str) -> None:
     """The shards' operations are interrupted too, and leave no cursor."""
     cluster.fill(spread, [{"_id": n, "v": n} for n in range(60)])

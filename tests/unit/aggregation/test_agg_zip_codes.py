@@ -39,8 +39,7 @@ def both(zips: list[Doc], pipeline: list[Doc]) -> list[Doc]:
     return whole
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_filter_on_grouped_sums(zips: list[Doc]) -> None:
     pipeline = [
         {"$group": {"_id": {"$substrCP": ["$_id", 0, 3]}, "n": {"$sum": "$parcels"}}},
@@ -54,8 +53,7 @@ def test_a_filter_on_grouped_sums(zips: list[Doc]) -> None:
     assert len(found) > 5
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_groups_of_sorted_groups(zips: list[Doc]) -> None:
     key = {"region": {"$substrCP": ["$_id", 0, 1]}, "name": "$city"}
     ends = {"rare": {"$first": "$_id.name"}, "common": {"$last": "$_id.name"}}
@@ -75,7 +73,7 @@ def test_groups_of_sorted_groups(zips: list[Doc]) -> None:
     assert {doc["_id"]: doc["summary"] for doc in both(zips, pipeline)} == expected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_cities_with_most_codes(zips: list[Doc]) -> None:
     pipeline = [
         {"$match": {"state": {"$in": ["NY", "CA", "TX"]}}},
@@ -91,7 +89,7 @@ def test_cities_with_most_codes(zips: list[Doc]) -> None:
     assert [(-doc["count"], doc["_id"]) for doc in both(zips, pipeline)] == expected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_latitudes_in_buckets(zips: list[Doc]) -> None:
     lat = {"$arrayElemAt": ["$loc", 1]}
     pipeline = [{"$bucket": {"groupBy": lat, "boundaries": [0, 30, 40, 50], "default": "other"}}]
@@ -103,7 +101,7 @@ def test_latitudes_in_buckets(zips: list[Doc]) -> None:
     assert {doc["_id"]: doc["count"] for doc in both(zips, pipeline)} == counts
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_running_totals_and_ranks(zips: list[Doc]) -> None:
     pipeline = [
         {"$match": {"state": "VT"}},
@@ -122,7 +120,7 @@ def test_running_totals_and_ranks(zips: list[Doc]) -> None:
     assert [doc["near"] for doc in found] == [sum(some) / len(some) for some in near]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_join_with_states(zips: list[Doc]) -> None:
     names = [{"_id": "VT", "name": "Vermont"}, {"_id": "RI", "name": "Rhode Island"}]
     pipeline = [

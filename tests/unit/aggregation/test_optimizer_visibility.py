@@ -234,7 +234,7 @@ def compare_plans(example: Case) -> bool:
     return True
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(size(10, 1000)))
 def test_optimized_and_unoptimized_pipelines_agree_on_numeric_paths(seed: int) -> None:
     random = Random(seed)

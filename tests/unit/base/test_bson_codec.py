@@ -157,7 +157,7 @@ def test_bits_of_doubles_survive(bits: int, plain: bool) -> None:
 # Properties
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(bson_documents())
 def test_encode_then_decode_is_the_same(doc: dict[str, Any]) -> None:
     raw = bson_codec.encode(doc)
@@ -168,7 +168,7 @@ def test_encode_then_decode_is_the_same(doc: dict[str, Any]) -> None:
     assert list(again) == list(doc)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(plain_documents())
 def test_plain_documents_are_plain(doc: dict[str, Any]) -> None:
     raw = bson_codec.encode(doc)
@@ -176,7 +176,7 @@ def test_plain_documents_are_plain(doc: dict[str, Any]) -> None:
     assert bson_codec.decode_plain(raw) == bson_codec.decode(raw)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(bson_documents())
 def test_plain_means_that_json_is_unambiguous(doc: dict[str, Any]) -> None:
     reserved = {*extjson.TYPE_TAGS, "$psdbExact", "$regex"}
@@ -231,7 +231,7 @@ def mangled(draw: st.DrawFn) -> bytes:
     return bytes(raw)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(mangled() | st.binary(max_size=40))
 @example(b"")
 @example(b"\5\0\0\0")
@@ -249,7 +249,7 @@ def test_any_bytes_are_a_document_or_an_error(raw: bytes) -> None:
     assert bson_codec.decode(bson_codec.encode(doc)) is not None
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(mangled() | st.binary(max_size=40))
 def test_both_decoders_accept_the_same(raw: bytes) -> None:
     if b"$ref" in raw:
@@ -257,7 +257,7 @@ def test_both_decoders_accept_the_same(raw: bytes) -> None:
     assert _accepts_c(raw) == _accepts_exact(raw)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(mangled() | bson_documents().map(bson_codec.encode))
 def test_iterate_agrees_with_decode(raw: bytes) -> None:
     try:
@@ -345,7 +345,7 @@ def test_width_of_integers(value: int, kind: int) -> None:
 # Depth
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [0x03, 0x04, 0x0F])
 def test_depth_is_limited(kind: int) -> None:
     for levels in (1, 2, NESTING_MESSAGE_MAX):
@@ -384,7 +384,7 @@ def test_deep_values_are_refused_when_encoded() -> None:
         assert caught.value.code == Code.OVERFLOW
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(bson_documents(), st.integers(1, 5))
 def test_check_depth_counts_levels(doc: dict[str, Any], limit: int) -> None:
     def levels(value: Any) -> int:
@@ -405,7 +405,7 @@ def test_check_depth_counts_levels(doc: dict[str, Any], limit: int) -> None:
         assert caught.value.code == Code.OVERFLOW
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(st.lists(bson_documents() | plain_documents(), max_size=4))
 @example([{"a": 1}, {"r": {"$ref": "c", "$id": 1}}])
 def test_batch_decoding_matches_single_decoding(documents: list[dict[str, Any]]) -> None:

@@ -56,7 +56,7 @@ def test_parts_with_several_attributes() -> None:
     assert name_of(whole.subject) == "CN=ada+pseudonym=a,DC=com"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("openssl"), reason="the openssl command is not installed")
 def test_names_equal_those_of_openssl() -> None:
     def part(oid: str, value: str = "ab") -> x509.NameAttribute:

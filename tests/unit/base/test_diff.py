@@ -97,14 +97,14 @@ def changed(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, Any]]:
     return old, new
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(changed() | st.tuples(bson_documents(), bson_documents()))
 def test_apply_gives_the_new_document(pair: tuple[dict[str, Any], dict[str, Any]]) -> None:
     old, new = pair
     exactly(old, new, diff.diff(old, new))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(changed())
 @settings(max_examples=size(10, 30))
 def test_a_diff_omits_unchanged_values(pair: tuple[dict[str, Any], dict[str, Any]]) -> None:
@@ -113,7 +113,7 @@ def test_a_diff_omits_unchanged_values(pair: tuple[dict[str, Any], dict[str, Any
     assert padding not in str(diff.diff(old, new))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(bson_documents())
 def test_nothing_changed_is_an_empty_diff(doc: dict[str, Any]) -> None:
     same = bson_codec.decode(bson_codec.encode(doc))

@@ -127,7 +127,6 @@ def test_a_name_that_denotes_a_type_needs_the_exact_form(name: str) -> None:
     assert line_of({"f": {"a": 1, name: 1}}).startswith(extjson.EXACT_PREFIX)
 
 
-@pytest.mark.slow
 @given(st.integers(-(10**34) + 1, 10**34 - 1), st.integers(-9, 2))
 def test_decimals_are_written_and_read_as_by_the_driver(coefficient: int, exponent: int) -> None:
     value = Decimal128(f"{coefficient}E{exponent}")
@@ -163,7 +162,7 @@ def test_dollars_in_text_need_no_exact_form(text: str) -> None:
 # Properties
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(plain_documents())
 def test_plain_documents_have_readable_lines(doc: dict[str, Any]) -> None:
     raw = bson_codec.encode(doc)
@@ -174,7 +173,7 @@ def test_plain_documents_have_readable_lines(doc: dict[str, Any]) -> None:
     assert bson_codec.encode(extjson.from_json(orjson.loads(line))) == raw
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(bson_documents())
 def test_every_document_survives_its_line(doc: dict[str, Any]) -> None:
     raw = bson_codec.encode(doc)
@@ -188,7 +187,7 @@ def test_every_document_survives_its_line(doc: dict[str, Any]) -> None:
         assert batch[1] == [line, line]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(st.binary(min_size=8, max_size=8).map(lambda raw: struct.unpack("<d", raw)[0]))
 def test_doubles_survive_bit_for_bit(value: float) -> None:
     raw = bson_codec.encode({"d": value})

@@ -103,7 +103,7 @@ STEPS = st.lists(
 )  # fmt: skip
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(STEPS)
 def test_strictly_increasing(steps: list[int | Timestamp | None]) -> None:
     """None is a tick, an integer moves the wall clock, and a timestamp is a received time."""

@@ -10,7 +10,7 @@ import pytest
 from support.downloads import require
 from support.processes import needs_process_table
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 PROGRAM = """
 import os, psutil

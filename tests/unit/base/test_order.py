@@ -172,7 +172,7 @@ def _values() -> st.SearchStrategy[Any]:
     return bson_values() | st.just(MISSING)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(_values(), _values())
 def test_key_order_is_compare(a: Any, b: Any) -> None:
     left, right = order.key(a), order.key(b)
@@ -226,7 +226,7 @@ def test_neighbours_of_a_number(values: list[Any]) -> None:
             assert (order.key(a) == order.key(b)) == (a == b)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(_values(), _values(), _values())
 def test_compare_is_transitive(a: Any, b: Any, c: Any) -> None:
     first, second, third = sorted([a, b, c], key=cmp_to_key(order.compare))
@@ -238,7 +238,7 @@ def test_compare_is_transitive(a: Any, b: Any, c: Any) -> None:
 Parts = st.lists(st.tuples(_values(), st.booleans()), min_size=1, max_size=3)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(Parts, st.lists(_values(), min_size=3, max_size=3))
 def test_keys_concatenate(parts: list[tuple[Any, bool]], others: list[Any]) -> None:
     def key(values: list[Any]) -> bytes:
@@ -257,14 +257,14 @@ def test_keys_concatenate(parts: list[tuple[Any, bool]], others: list[Any]) -> N
     assert (key(left) > key(right)) - (key(left) < key(right)) == expected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(_values())
 def test_keys_lie_in_their_bracket(value: Any) -> None:
     low, high = order.bracket(order.type_rank(value))
     assert low <= order.key(value) < high
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(bson_values(), bson_values())
 def test_collation_orders_strings_at_every_depth(a: Any, b: Any) -> None:
     collation = CaseBlind()
@@ -281,7 +281,7 @@ def test_collation_sees_values_and_not_names() -> None:
     assert not order.equal("A", "a")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(bson_values(), bson_values())
 def test_identical_is_same_bytes(a: Any, b: Any) -> None:
     same = bson_codec.encode({"": a}) == bson_codec.encode({"": b})

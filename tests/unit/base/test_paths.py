@@ -83,7 +83,7 @@ def test_leaf_arrays_as_they_are(doc: dict[str, Any], path: str, values: list[An
     assert paths.values_along(doc, paths.split(path), expand_leaf=False) == values
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(bson_documents(), st.lists(st.sampled_from(["a", "b", "0", ""]), min_size=1, max_size=3))
 def test_get_is_among_the_values(doc: dict[str, Any], parts: list[str]) -> None:
     value = paths.get(doc, tuple(parts))

@@ -35,7 +35,6 @@ def _connected(server: socket.socket) -> socket.socket:
     return connection
 
 
-@pytest.mark.slow
 def test_heartbeats_continue_while_the_loop_stalls(peer: socket.socket) -> None:
     sender = RealLiveness()
     sender.send({peer.getsockname(): b"one"}, nothing)
@@ -51,7 +50,6 @@ def test_heartbeats_continue_while_the_loop_stalls(peer: socket.socket) -> None:
             pass
 
 
-@pytest.mark.slow
 def test_heartbeats_continue_while_the_loop_is_slow(peer: socket.socket) -> None:
     """Loop iterations may be too long for timely heartbeats, yet too short to count as a stall."""
     sender = RealLiveness()
@@ -69,7 +67,7 @@ def test_heartbeats_continue_while_the_loop_is_slow(peer: socket.socket) -> None
     sender.close()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_unreachable_peers_do_not_block_heartbeats_to_others(
     peer: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -101,7 +99,7 @@ def test_unreachable_peers_do_not_block_heartbeats_to_others(
     assert ("attempt", "attempt") not in pairwise(done)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_heartbeats_stop_after_a_long_stall(
     peer: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -115,7 +113,7 @@ def test_heartbeats_stop_after_a_long_stall(
     sender.close()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_connection_begins_with_the_greeting(peer: socket.socket) -> None:
     heard = []
 

@@ -52,7 +52,7 @@ def test_a_batch_has_the_hashes_of_its_values(values):
     assert shard_hash.hashed_keys(values) == list(map(order.key, expected))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_key_of_a_hash_is_that_of_its_number():
     rng = random.Random(1)
     edges = [2**bits + step for bits in (0, 52, 53, 54, 62) for step in (-1, 0, 1)]

@@ -16,11 +16,7 @@ import pytest
 from psdb_world.supervision.standby import is_available
 from support.certificates import Authority
 
-pytestmark = [
-    pytest.mark.workload,
-    pytest.mark.slow,
-    pytest.mark.skipif(not is_available(), reason="needs Linux"),
-]
+pytestmark = [pytest.mark.long, pytest.mark.skipif(not is_available(), reason="needs Linux")]
 
 WAIT_SECONDS_MAX = 30.0
 SERVER = """

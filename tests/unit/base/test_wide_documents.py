@@ -34,7 +34,7 @@ def document(rng):
     return dict(fields)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_pieces_make_up_the_document_with_its_id_first():
     rng = random.Random(1)
     for _ in range(300):
@@ -52,7 +52,7 @@ def test_the_pieces_make_up_the_document_with_its_id_first():
         }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_damaged_document_is_accepted_only_if_it_is_still_valid_and_plain():
     rng, accepted = random.Random(2), 0
     for _ in range(1500):

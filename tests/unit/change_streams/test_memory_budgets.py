@@ -122,7 +122,6 @@ def test_the_first_event_parses_only_part_of_a_backlog(recent_bytes: int) -> Non
 
 
 @pytest.mark.sweep("text")
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "value"),
     [(100, 1), (1, [{"a": n} for n in range(500)]), (1, "x" * 30_000)],

@@ -55,7 +55,7 @@ def _is_dropped(pipeline, event):
     return not batch
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_rejected_event_is_dropped_without_an_error():
     rng, rejected = random.Random(1), 0
     for _ in range(500):

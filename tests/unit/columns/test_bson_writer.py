@@ -70,7 +70,7 @@ def written(monkeypatch):
     return sizes
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("bytes_max", [bson_writer.BYTES_MAX, 100_000, 1000])
 def test_row_execution_gives_the_same_bytes(monkeypatch, written, bytes_max):
     monkeypatch.setattr(bson_writer, "BYTES_MAX", bytes_max)
@@ -88,7 +88,7 @@ def test_row_execution_gives_the_same_bytes(monkeypatch, written, bytes_max):
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("change", [{"$set": {"copy": "$v"}}, {"$unset": "v"}])
 def test_out_stores_what_the_writer_has_encoded(written, change):
     async def scenario(server):
@@ -103,7 +103,7 @@ def test_out_stores_what_the_writer_has_encoded(written, change):
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_result_that_is_nested_too_deeply_is_refused(written):
     deep = {}
     for _ in range(170):

@@ -79,7 +79,7 @@ def check(state, after=0, limit=None, depth=3):
         assert found == shown(batch_of(documents), depth)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"eager_documents": 0, "unpaged_ratio": 0}])
 def test_columns_follow_writes_their_undoing_and_snapshots(options):
     async def scenario(world):
@@ -107,7 +107,6 @@ def test_columns_follow_writes_their_undoing_and_snapshots(options):
 
 
 @pytest.mark.sweep
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"eager_documents": 0, "unpaged_ratio": 0}])
 def test_gathered_columns_are_those_of_the_given_versions(options):
     async def scenario(world):
@@ -164,7 +163,6 @@ def test_selected_records_earn_the_caching_of_their_columns(extracted, selected,
     run(scenario, SimDisk(1))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_on", [False, True])
 def test_a_second_scan_caches_wide_records(is_on):
     async def scenario(world):
@@ -251,7 +249,6 @@ def rewrite(engine, c, documents):
 
 
 @pytest.mark.sweep("21")
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(len(TYPED) + 4))
 def test_columns_of_evicted_records_equal_those_of_their_documents(seed):
     rng = random.Random(seed)
@@ -320,7 +317,7 @@ def test_a_write_makes_a_scan_read_only_the_changed_records(extracted):
     run(scenario, SimDisk(1))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
     async def scenario(world):
         engine = await open_engine(world)
@@ -352,7 +349,7 @@ def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
     run(scenario, SimDisk(1))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("bytes_max", [40_000, 10**9])
 def test_a_scan_accounts_for_its_columns_without_measuring_each_time(monkeypatch, bytes_max):
     async def scenario(world):

@@ -43,7 +43,7 @@ def group_both_ways(documents, stages=GROUP):
     return asyncio.run(both())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("others", [[], [1, 2.5, None, "a"], list(map(Decimal128, UNUSUAL))])
 def test_sums_have_the_digits_of_row_execution(others):
     rng = random.Random(1)
@@ -96,7 +96,7 @@ ON_AMOUNTS = [
 ]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("stages", ON_AMOUNTS)
 def test_other_operations_agree_with_row_execution(stages):
     rng = random.Random(4)
@@ -122,7 +122,7 @@ def test_amounts_are_not_added_one_by_one(monkeypatch):
     assert len(added) == 2 * 60  # those of row execution, for both accumulators
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_conversions_agree_with_bson():
     rng = random.Random(2)
     for _ in range(3000):

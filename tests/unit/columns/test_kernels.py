@@ -84,7 +84,7 @@ def test_many_distinct_strings_sort_without_sorting_their_dictionary(direction, 
     assert found == sorted(values, key=order.key, reverse=direction < 0)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_top_k_sort_buffers_few_rows():
     rng, keys = random.Random(1), SortKeys(compile_sort({"x": -1}, CTX), 100)
     for _ in range(200):
@@ -130,7 +130,7 @@ def test_unwind_outputs_bounded_batches():
     assert max(map(len, batches)) <= 2 * BATCH_ROWS_MAX
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_sample_is_uniform_over_batches_of_any_size():
     parts = [[{"_id": 0}], [{"_id": n} for n in range(1, 5)]]
     world, seen, first = World(), Counter(), Counter()
@@ -143,7 +143,6 @@ def test_a_sample_is_uniform_over_batches_of_any_size():
     assert all(55 < seen[n] < 105 and 20 < first[n] < 60 for n in range(5))
 
 
-@pytest.mark.slow
 def test_projecting_bytes_equals_projecting_documents():
     copied = 0
     for seed in range(12):

@@ -80,8 +80,7 @@ async def compare(generator, documents, spec, counts, *, is_sliced):
         assert await encoded(written, counts) == await encoded(materialized, Counter()), spec
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds("PSDB_COLUMN_SEEDS", 1, 12, first=1))
 def test_generated_pipelines_agree(seed, monkeypatch):
     monkeypatch.setattr(reader, "_ENCODED_ROWS_MIN", 2)

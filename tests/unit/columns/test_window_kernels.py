@@ -77,7 +77,7 @@ async def _compare(documents, stage, context=DEFAULT_CONTEXT):
     return len(columns.stages) == len(pipeline.stages) and columns.stages[-1].vectorized_rows > 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_generated_windows_agree():
     async def scenario():
         rng = random.Random(1)
@@ -87,7 +87,7 @@ def test_generated_windows_agree():
     asyncio.run(scenario())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_windows_with_a_collation_agree():
     async def scenario():
         rng, texts, vectorized = random.Random(3), ["a", "A", "á", "b", "B", "c"], 0

@@ -33,7 +33,7 @@ def references(text: str) -> list[tuple[str, str]]:
     return [*links, *((number, number) for number in named)]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_references_lead_to_the_decision_they_name() -> None:
     done = subprocess.run(
         ["git", "ls-files", "--cached", "--others", "--exclude-standard"],

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def drawn():

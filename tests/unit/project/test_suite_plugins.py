@@ -27,7 +27,7 @@ def test_many_fast_tests_can_exceed_the_total() -> None:
     assert violation.startswith("in total")
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_overrun_is_reported_and_the_run_passes(tmp_path, capsys, monkeypatch) -> None:
     monkeypatch.setattr(budget, "TEST_SECONDS_MAX", -1)
     (tmp_path / "test_over_budget.py").write_text("def test_it(): pass")

@@ -195,7 +195,7 @@ OPERATORS = st.one_of(
 CONDITIONS = OPERATORS | OPERATORS.map(lambda inner: {"$not": inner})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @EXAMPLES
 @given(CONDITIONS, PLAIN, st.booleans())
 def test_bounds_let_through_what_matches(condition: Any, value: Any, missing: bool) -> None:
@@ -214,7 +214,7 @@ def test_bounds_let_through_what_matches(condition: Any, value: Any, missing: bo
         assert not within
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @EXAMPLES
 @given(CONDITIONS, CONDITIONS, PLAIN)
 def test_intervals_are_a_set_algebra(left: Any, right: Any, value: Any) -> None:
@@ -233,7 +233,7 @@ def test_intervals_are_a_set_algebra(left: Any, right: Any, value: Any) -> None:
         assert edges == sorted(set(edges))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @EXAMPLES
 @given(st.lists(st.tuples(bson_values(), st.booleans()), min_size=1, max_size=4))
 def test_compound_keys_come_apart(parts: list[tuple[Any, bool]]) -> None:
@@ -249,7 +249,7 @@ VALUE = st.one_of(st.integers(0, 4), st.sampled_from(["a", "b", None]))
 FIELDS = st.lists(CONDITIONS, min_size=1, max_size=3)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @EXAMPLES
 @given(FIELDS, st.lists(st.booleans(), min_size=3, max_size=3),
        st.lists(st.tuples(VALUE, VALUE, VALUE), max_size=20))  # fmt: skip

@@ -6,7 +6,7 @@ import pytest
 
 from support.case_tables import is_case, modules, rows
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def count(directory: str) -> int:

@@ -53,7 +53,7 @@ def test_work_is_linear_in_the_values_and_elements() -> None:
     assert calls_of(lambda: work(1000)) <= 15 * calls_of(lambda: work(100))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("path", ["a", "a.b", "a.0"])
 def test_long_or_equals_its_branches(path: str) -> None:
     rng = random.Random(2)

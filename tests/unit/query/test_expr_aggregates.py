@@ -269,7 +269,7 @@ def test_the_fractions_of_a_percentile_may_be_a_variable() -> None:
 FINITE = st.floats(-1e200, 1e200)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(st.lists(FINITE | st.integers(-(2**62), 2**62), max_size=30))
 def test_a_sum_is_right_to_the_last_digit_that_matters(numbers: list[float | int]) -> None:
     exact = sum(map(Fraction, numbers), Fraction(0))

@@ -419,7 +419,7 @@ def test_collation(case: Case) -> None:
 ARRAYS = st.lists(bson_values(), max_size=8)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(ARRAYS)
 def test_sorting_is_a_stable_permutation_in_order(array: list[Any]) -> None:
     doc = {"a": array}
@@ -429,7 +429,7 @@ def test_sorting_is_a_stable_permutation_in_order(array: list[Any]) -> None:
     assert [order.key(element) for element in down] == sorted(map(order.key, array), reverse=True)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(ARRAYS, st.integers(-10, 10), st.integers(1, 10))
 def test_slices_agree_with_elements(array: list[Any], start: int, count: int) -> None:
     doc = {"a": array}
@@ -440,7 +440,7 @@ def test_slices_agree_with_elements(array: list[Any], start: int, count: int) ->
     assert run({"$size": {"$concatArrays": ["$a", "$a"]}}, doc) == 2 * len(array)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(ARRAYS, bson_values())
 def test_in_agrees_with_index_of(array: list[Any], value: Any) -> None:
     doc = {"a": array, "v": value}

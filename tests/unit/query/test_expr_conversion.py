@@ -416,7 +416,7 @@ ENDS = st.sampled_from([*NUMBERS, *NUMBERS.values()])
 FORMS = st.sampled_from(["auto", "base64", "base64url", "hex", "utf8", "uuid"])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(bson_values(), ENDS, FORMS)
 def test_any_value_converts_or_fails_to(value: Any, target: Any, form: str) -> None:
     result, code = result_or_code(to(target, value, format=form))

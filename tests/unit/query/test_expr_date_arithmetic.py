@@ -328,7 +328,7 @@ CLOCKS = st.sampled_from(["UTC", NEW_YORK, "+05:30", LORD_HOWE, "Asia/Tokyo"]).m
 MODERN = st.integers(int(day("1975-01-01")), int(day("2400-01-01")))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(MODERN, UNITS, st.integers(1, 50), CLOCKS, st.integers(1, 7))
 def test_a_bin_holds_its_date(ms: int, unit: str, size: int, zone: Any, weekday: int) -> None:
     start = truncate(ms, unit, size, zone, weekday)
@@ -344,7 +344,7 @@ def test_differences_add_up(a: int, b: int, c: int, unit: str, zone: Any, weekda
     assert difference(c, a, unit, zone, weekday) == -whole
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(MODERN, UNITS, st.integers(-500, 500), CLOCKS)
 def test_what_was_added_is_the_difference(ms: int, unit: str, amount: int, zone: Any) -> None:
     later = add(ms, unit, amount, zone)

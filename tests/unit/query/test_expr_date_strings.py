@@ -350,7 +350,7 @@ PLAIN = st.from_regex(
 )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(PLAIN, st.sampled_from(["UTC", NEW_YORK, "+05:30"]))
 def test_plain_dates_are_read_as_the_scanner_would(text: str, zone: str) -> None:
     quick, code = result_or_code(read(text, zone=zone))

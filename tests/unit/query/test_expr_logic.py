@@ -252,7 +252,7 @@ PAIRS = [
 ]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_every_pair_of_values_compares_by_the_order_of_types() -> None:
     tests = {
         "$eq": lambda sign: sign == 0,

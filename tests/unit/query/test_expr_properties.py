@@ -21,7 +21,7 @@ from support.expression_kit import FOLDING, NOT_FOLDING, exactly
 from support.slices import examples
 from support.strategies import bson_values
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 MINE = frozenset(
     (

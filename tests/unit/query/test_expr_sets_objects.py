@@ -370,7 +370,7 @@ def same_set(left: list[Any], right: list[Any]) -> bool:
     return sorted(map(order.key, left)) == sorted(map(order.key, right))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(VALUES, VALUES)
 def test_set_laws(left: list[Any], right: list[Any]) -> None:
     doc = {"l": left, "r": right}
@@ -387,7 +387,7 @@ def test_set_laws(left: list[Any], right: list[Any]) -> None:
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(bson_documents())
 def test_objects_round_trip_through_key_value_pairs(doc: dict[str, Any]) -> None:
     pairs = {"$objectToArray": "$$ROOT"}
@@ -441,7 +441,7 @@ def operations(inner: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
 SPECS = operations(st.recursive(LEAVES, operations, max_leaves=4))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(SPECS, bson_values(), bson_values())
 def test_any_expression_gives_a_value_or_an_error(spec: Any, a: Any, b: Any) -> None:
     value, code = result_or_code(spec, {"a": a, "b": b})
@@ -470,7 +470,7 @@ WELL_FORMED = st.one_of(
 )  # fmt: skip
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(WELL_FORMED, bson_values(), bson_values())
 def test_well_formed_expressions_give_a_value_or_an_error(spec: Any, a: Any, b: Any) -> None:
     value, code = result_or_code(spec, {"a": a, "b": b})

@@ -68,7 +68,6 @@ def chain(steps: int) -> Any:
         {"$max": ["$absent", "$$v"]},
     ],
 )
-@pytest.mark.slow
 def test_an_operator_that_returns_its_argument_cannot_hide_growth(same: Any) -> None:
     spec: Any = {"$size": "$$v"}
     for value in [[same, same]] * 20 + ["$s"]:
@@ -87,7 +86,6 @@ LIMITED: list[tuple[Any, int]] = [
 
 
 @pytest.mark.sweep("spec1-146")
-@pytest.mark.slow
 @pytest.mark.parametrize(("spec", "code"), LIMITED)
 @pytest.mark.timeout(20)
 def test_unbounded_growth_is_rejected(spec: Any, code: int) -> None:
@@ -107,8 +105,7 @@ SHAPES: list[list[dict[str, Any]]] = [
 ]
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("stages", SHAPES)
 @pytest.mark.timeout(20)
 def test_chains_of_stages_that_double_are_refused(stages: list[dict[str, Any]]) -> None:
@@ -125,7 +122,7 @@ def test_an_update_that_doubles_is_refused() -> None:
     assert error.value.code == Code.EXCEEDED_MEMORY_LIMIT
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_steps_are_counted_and_can_end_an_evaluation() -> None:
     inner = {"$map": {"input": {"$range": [0, 1000]}, "as": "b", "in": {"$add": ["$$b", "$x"]}}}
     spec = {"$size": {"$map": {"input": {"$range": [0, 1000]}, "in": {"$size": inner}}}}
@@ -156,7 +153,6 @@ MASS: list[Any] = [
 
 
 @pytest.mark.sweep("$sortArray")
-@pytest.mark.slow
 @pytest.mark.parametrize("spec", MASS, ids=lambda spec: next(iter(spec)))
 def test_work_on_a_very_long_array_is_counted(spec: Any) -> None:
     expr = compile_expression({"$slice": [[spec], 1]}, CompileContext(fold=False))
@@ -165,7 +161,7 @@ def test_work_on_a_very_long_array_is_counted(spec: Any) -> None:
         expr.evaluate({}, {})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_very_long_arrays_are_sorted_as_others_are() -> None:
     array = [(number * 7919) % 1000 for number in range(steps.LONG_ARRAY + 10)]
     for descending in (False, True):

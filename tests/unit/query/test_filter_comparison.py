@@ -347,7 +347,7 @@ def test_comparison(case: tuple[str, Any, str]) -> None:
     assert matching({"a": {op: operand}}) == expected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @table([case for case in COMPARISONS if case[0] == "$eq"])
 def test_equality_is_also_implicit_and_membership(case: tuple[str, Any, str]) -> None:
     _, operand, expected = case
@@ -357,7 +357,7 @@ def test_equality_is_also_implicit_and_membership(case: tuple[str, Any, str]) ->
     assert matching({"a": {"$nin": [operand]}}) == all_but(expected)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @table([case for case in COMPARISONS if case[0] in ("$gt", "$lt")])
 def test_beneath_an_array_of_documents(case: tuple[str, Any, str]) -> None:
     """A value matches alike in a document and in the documents of an array."""

@@ -380,7 +380,7 @@ def test_operator(case: tuple[str, dict[str, Any], str]) -> None:
     assert matching(spec) == expected
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @table(OPERATORS)
 def test_nor_matches_the_complement(case: tuple[str, dict[str, Any], str]) -> None:
     _, spec, expected = case

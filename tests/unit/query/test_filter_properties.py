@@ -229,7 +229,7 @@ def filters() -> st.SearchStrategy[dict[str, Any]]:
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(300))
 @given(filters(), st.lists(DOCUMENTS, max_size=6))
 def test_compiled_equals_reference(spec: dict[str, Any], documents: list[dict[str, Any]]) -> None:
@@ -247,7 +247,7 @@ _OF_ROWS = st.builds(
 )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(200))
 @given(st.lists(filters() | _OF_ROWS, min_size=1, max_size=3), st.lists(_ALIKE, max_size=8))
 def test_columns_that_are_kept_serve_any_filter_from_any_place(specs, documents) -> None:
@@ -261,7 +261,7 @@ def test_columns_that_are_kept_serve_any_filter_from_any_place(specs, documents)
             assert list(map(id, found)) == list(map(id, wanted))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(100))
 @given(filters(), st.lists(DOCUMENTS, max_size=6))
 def test_a_filter_and_its_negation_part_the_documents(
@@ -272,7 +272,7 @@ def test_a_filter_and_its_negation_part_the_documents(
     assert sorted(map(id, yes + no)) == sorted(map(id, documents))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(100))
 @given(filters(), DOCUMENTS)
 def test_a_position_is_of_an_array_and_comes_of_a_match(
@@ -293,7 +293,7 @@ def longest_array(value: Any) -> int:
     return 0
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(100))
 @given(filters(), DOCUMENTS)
 def test_a_failure_can_be_told_of_whatever_fails(
@@ -304,7 +304,7 @@ def test_a_failure_can_be_told_of_whatever_fails(
         assert "operatorName" in filter_.explain_failure(document, ENV)["details"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(100))
 @given(bson_values(), bson_documents())
 def test_a_value_equals_itself(value: Any, document: dict[str, Any]) -> None:
@@ -344,7 +344,7 @@ PLAIN_DOCUMENTS = st.dictionaries(
 )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(150))
 @given(st.lists(PLAIN_PATHS, max_size=3, unique=True), st.sampled_from([0, 1]), PLAIN_DOCUMENTS)
 def test_a_projection_of_a_projection_is_the_projection(
@@ -357,7 +357,7 @@ def test_a_projection_of_a_projection_is_the_projection(
         assert list(once.items()) == list(twice.items())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(100))
 @given(st.lists(st.sampled_from(["a", "b", "c"]), min_size=1, unique=True), PLAIN_DOCUMENTS)
 def test_inclusion_and_exclusion_part_the_fields(
@@ -371,7 +371,7 @@ def test_inclusion_and_exclusion_part_the_fields(
     assert list(kept) == [name for name in document if name in kept]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(100))
 @given(st.lists(PLAIN_PATHS, min_size=1, max_size=3, unique=True), PLAIN_DOCUMENTS)
 def test_paths_tell_all_that_is_needed(paths: list[str], document: dict[str, Any]) -> None:
@@ -445,14 +445,14 @@ def run_unset(spec: dict[str, Any], document: dict[str, Any]) -> None:
     compile_unset(list(spec.values()), CTX).apply(document, ENV)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(250))
 @given(WILD_DOCUMENTS, WILD_DOCUMENTS)
 def test_wild_specifications(spec: dict[str, Any], document: dict[str, Any]) -> None:
     attempt(spec, document)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(150))
 @given(OPERATOR_NAMES, WILD, DOCUMENTS)
 def test_wild_operands(name: str, operand: Any, document: dict[str, Any]) -> None:
@@ -461,7 +461,7 @@ def test_wild_operands(name: str, operand: Any, document: dict[str, Any]) -> Non
     attempt({"a": {"$elemMatch": {name: operand}}}, document)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(100))
 @given(bson_documents(), plain_documents())
 def test_wild_values(spec: dict[str, Any], document: dict[str, Any]) -> None:
@@ -489,14 +489,14 @@ GEOMETRIES = st.builds(
 ) | st.builds(lambda rings: {"type": "Polygon", "coordinates": rings}, st.lists(RINGS, max_size=2))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(200))
 @given(st.sampled_from(["$geoWithin", "$geoIntersects", "$near"]), GEOMETRIES, GEOMETRIES)
 def test_wild_geometry(operator: str, region: Any, shape: Any) -> None:
     attempt({"a": {operator: {"$geometry": region}}}, {"a": shape})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(relaxed, max_examples=examples(100))
 @given(RINGS, RINGS)
 def test_geometry_is_consistent(ring: list[Any], other: list[Any]) -> None:

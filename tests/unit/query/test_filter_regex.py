@@ -234,7 +234,7 @@ def test_prefix(case: tuple[str, str, str, bool]) -> None:
     assert (compiled.prefix, compiled.prefix_is_all) == (prefix, whole)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(st.text("ab.*$^\\+?Q", max_size=8), st.text("ab.*\\\n", max_size=8))
 def test_a_prefix_says_what_every_match_begins_with(tail: str, text: str) -> None:
     try:
@@ -278,8 +278,7 @@ def test_the_quick_engine_agrees_with_the_limited_one(
         assert compiled.test(text) == (other is not None)
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_plain_patterns_with_groups_agree_with_the_limited_engine() -> None:
     rng = random.Random(1)
     parts = [

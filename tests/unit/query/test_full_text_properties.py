@@ -261,7 +261,7 @@ def random_sort(rng: random.Random) -> Doc:
 # -- properties ----------------------------------------------------------------------------------
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_search_sees_the_documents_at_its_start(seed: int) -> None:
     rng, index = random.Random(seed), Index(definition=DEFINITION)
@@ -290,8 +290,7 @@ def test_a_search_sees_the_documents_at_its_start(seed: int) -> None:
         assert query.combine([summary]) == naive_meta([documents[key] for key in expected])
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pages_and_facets_merge_across_shards(seed: int) -> None:
     rng = random.Random(seed)
@@ -348,7 +347,7 @@ def test_a_sloppy_phrase_matches_if_any_arrangement_is_close_enough() -> None:
         assert index.found(spec) == sorted(expected)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_rewriting_documents_does_not_grow_the_index() -> None:
     index = Index()
     sizes = []
@@ -401,7 +400,6 @@ JUNK = (
 )
 
 
-@pytest.mark.slow
 @pytest.mark.filterwarnings("error")
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_damaged_query_is_answered_or_rejected(seed: int) -> None:

@@ -99,7 +99,7 @@ def distance_between(a: Vector, b: Vector, c: Vector, d: Vector) -> float:
     return min(sphere.distance_to_arc(*end) for end in ends)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(30))
 @pytest.mark.parametrize("scanned_edges", [0, 256])
 def test_searches_find_every_touching_edge(
@@ -151,7 +151,7 @@ def random_pair(rng: random.Random) -> tuple[Polygon, Polygon]:
     return shape("Polygon", [ring, *holes]).polygons[0], shape("Polygon", [other]).polygons[0]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(60))
 def test_polygon_relations_agree_with_all_pairs(seed: int) -> None:
     first, second = random_pair(random.Random(seed))
@@ -241,7 +241,6 @@ def invalid_ring(count: int) -> None:
 
 
 @pytest.mark.sweep("many_holes")
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "work",
     [
@@ -261,7 +260,7 @@ def test_ten_times_the_vertices_take_at_most_fifteen_times_the_work(
     assert calls_of(lambda: work(2600)) <= 15 * calls_of(lambda: work(260))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_densely_sampled_curve_costs_no_more_per_vertex() -> None:
     def work(step: float) -> int:
         curve = [[5 * math.cos(n * step), 40 + 5 * math.sin(n * step)] for n in range(300)]

@@ -148,14 +148,13 @@ def run(number: int) -> Statement:
     return one
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_statements_end_in_a_result_or_an_error() -> None:
     for number in range(FIRST, FIRST + COUNT):
         run(number)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_every_operator_is_generated() -> None:
     used: set[tuple[str, str]] = set()
     for number in range(len(NAMES)):

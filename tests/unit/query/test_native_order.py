@@ -53,7 +53,7 @@ def test_an_operator_does_not_depend_on_the_kind_of_key(spec, monkeypatch):
     assert [encode({"": evaluate(document, {})}) for document in documents] == native
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_long_list_has_native_keys_only_if_all_of_its_parts_agree():
     numbers, strings = list(range(200 * CHUNK)), ["a"] * (200 * CHUNK)
     assert comparison_keys(numbers) is numbers

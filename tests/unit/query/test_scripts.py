@@ -267,7 +267,7 @@ def many_files() -> Iterator[None]:
     resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.usefixtures("many_files")
 def test_a_script_runs_beside_a_thousand_connections() -> None:
     host = RealScripts()
@@ -302,7 +302,6 @@ def test_calls(engine: Scripts, page: str, source: str, argument: Any, result: A
 
 
 @pytest.mark.sweep
-@pytest.mark.slow
 @pytest.mark.parametrize(("page", "source", "code", "message"), FAILURES)
 def test_failures(
     engine: Scripts,
@@ -376,7 +375,7 @@ def test_gathered_calls_report_the_first_failure(engine: Scripts) -> None:
         engine.each(lambda number: fail([fail([number])]), [0, 2])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_slow_calls_continue_in_further_requests(engine: Scripts) -> None:
     source = "function(n) { sleep(60); return n; }"
     assert engine.call_many(source, [[n] for n in range(4)]) == [0, 1, 2, 3]
@@ -392,7 +391,7 @@ def test_a_fold_equals_one_call_for_each_value(engine: Scripts) -> None:
     assert same(engine.compile_fold(source)(initial, calls), state)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_where_gives_the_same_answers_with_only_the_named_fields(engine: Scripts) -> None:
     rng = random.Random(3)
     terms = [

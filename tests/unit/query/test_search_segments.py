@@ -81,7 +81,7 @@ def distance(a: str, b: str) -> int:
     return between(len(a), len(b))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("seed", SEEDS)
 def test_dictionary_walks_find_what_a_scan_finds(seed: int) -> None:
@@ -141,7 +141,7 @@ def test_autocomplete_scores_as_if_every_fragment_were_stored(seed: int, tokeniz
         assert index.scores(spec) == reference.scores(spec), spec
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 def test_sloppy_phrases_score_alike_on_arrays_and_one_by_one(seed: int, monkeypatch: Any) -> None:
     rng = random.Random(seed)
@@ -198,7 +198,7 @@ def test_a_deletion_during_a_merge_is_kept() -> None:
     assert [index.found(text(one)) for one in ("ant", "cat")] == [[2, 3, 11, 12, 13], [1]]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_segments_stay_few() -> None:
     index = Index()
     for key in range(200):
@@ -243,7 +243,6 @@ def test_an_autocomplete_index_takes_a_small_multiple_of_its_text() -> None:
 
 
 @pytest.mark.sweep("token range")
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "spec",
     [

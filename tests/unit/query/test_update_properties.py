@@ -22,7 +22,7 @@ from support.slices import examples
 from support.strategies import bson_values
 from support.update_kit import ENV, NEW_ID
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 EXAMPLES = settings(
     max_examples=int(os.environ.get("PSDB_UPDATE_EXAMPLES", examples(250))), deadline=None,

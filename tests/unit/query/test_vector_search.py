@@ -55,7 +55,7 @@ def test_scores_are_those_of_mongodb(similarity: str, score: float) -> None:
     assert search(contents, kit.nearest([1, 0, 0, 0])) == [{"_id": 1, "score": score}]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.usefixtures("small_slices")
 @pytest.mark.parametrize("seed", sample(range(30), 3))
 def test_results_equal_a_naive_search_under_writes(seed: int) -> None:
@@ -154,7 +154,7 @@ def test_an_index_may_have_only_filter_fields() -> None:
     assert parse_definition("vectorSearch", definition).normalized == definition
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_memory_follows_the_number_of_vectors() -> None:
     vector = kit.binary_vector([1.0] * 384)
     contents = contents_of([{"v": vector, "f": n % 5} for n in range(1000)], numDimensions=384)

@@ -14,8 +14,7 @@ COUNT = int(os.environ.get("PSDB_STORMS", size(50, 200)))
 FIRST = int(os.environ.get("PSDB_STORMS_FIRST", "0"))
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("first", range(FIRST, FIRST + COUNT, 50))
 def test_storm(first: int) -> None:
     seen: Counter[str] = Counter()

@@ -8,7 +8,7 @@ import pytest
 from psdb_base.errors import Code, MongoError
 from psdb_server.peers.replica_set import _unless_woken
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def test_a_failure_during_cancellation_is_not_logged():

@@ -32,7 +32,7 @@ PIPELINES = [
 ]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_large_results_are_merged_like_those_of_one_collection():
     documents = [
         {"_id": key, "n": key % 7, "o": {"g": key % 5}, "tags": ["a", "b", "c"][: key % 4]}
@@ -74,7 +74,7 @@ def test_shards_send_only_the_fields_that_the_router_reads(pipeline, projection,
     assert split.merges_columns == merges_columns
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_sorted_streams_merge_stably(monkeypatch):
     monkeypatch.setattr(pipeline_split, "_MERGED_BATCH", 4)
     rng, sorter = random.Random(1), compile_sort({"k": 1}, DEFAULT_CONTEXT)

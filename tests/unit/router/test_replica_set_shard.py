@@ -241,7 +241,7 @@ def test_the_routers_own_commands_follow_the_primary() -> None:
     play(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_failover_is_waited_for() -> None:
     async def script(group: Group) -> None:
         await group.forward(INSERT)
@@ -256,7 +256,7 @@ def test_a_failover_is_waited_for() -> None:
     play(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_server_selection_times_out() -> None:
     async def script(group: Group) -> None:
         await group.forward(INSERT)
@@ -273,7 +273,7 @@ def test_server_selection_times_out() -> None:
     play(script, selection_seconds=0.2)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_primary_that_hangs_loses_its_requests_when_it_is_replaced() -> None:
     async def script(group: Group) -> None:
         await group.forward(INSERT)

@@ -51,7 +51,7 @@ def test_other_errors_are_raised_at_once() -> None:
     assert work.runs == 1
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_routing_that_stays_stale_raises_the_last_error() -> None:
     work = Work(*(stale() for _ in range(2 * ATTEMPTS_MAX)))
     with pytest.raises(MongoError, match="stale"):

@@ -73,7 +73,7 @@ def map_of(spec: dict[str, Any], cuts: list[dict[str, Any]]) -> ChunkMap:
     return ChunkMap(row, chunks)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(deadline=None, max_examples=examples(200))
 @given(st.sampled_from(PATTERNS), st.lists(documents, max_size=6), documents, filters)
 def test_no_shard_with_matches_is_left_out(
@@ -130,7 +130,7 @@ def test_a_collation_prevents_targeting_by_string() -> None:
     assert targeting.exact_key(found.pattern, {"a": "X"}, {"locale": "en"}) is None
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_ten_thousand_chunks() -> None:
     found = map_of({"a": 1}, [{"a": n} for n in range(10_000)])
     assert found.shard_of(found.pattern.key({"a": 7_777})) == "s2"
@@ -153,7 +153,7 @@ def test_changed_chunks_replace_the_chunks_they_overlap() -> None:
     assert [(low, high) for _, _, low, high in after.common("s9", pieces)] == [({"a": 0}, {"a": 2})]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(deadline=None)
 @given(
     st.lists(st.tuples(st.integers(0, 20), st.integers(0, 20)), max_size=6),
@@ -196,7 +196,7 @@ def test_keys() -> None:
         assert caught.value.code == 2
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(deadline=None, max_examples=examples(100))
 @given(st.sampled_from(PATTERNS), st.lists(documents, max_size=6), st.lists(documents, max_size=6))
 def test_a_batch_of_inserts_goes_where_each_document_would(spec, cuts, others):

@@ -56,7 +56,7 @@ def test_a_part_that_failed_to_load_is_tried_again() -> None:
     assert table["a"].name == "a"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_cluster_that_only_inserts_imports_no_other_commands_and_no_planner(tmp_path) -> None:
     program = f"""
 import asyncio, sys

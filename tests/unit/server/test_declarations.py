@@ -16,8 +16,6 @@ from psdb_server.declarations.model import Declaration, Role, control
 from psdb_server.declarations.table import DECLARATIONS, FAMILIES, names_where
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
-pytestmark = pytest.mark.slow
-
 TABLES = {Role.ROUTER: ROUTER_COMMANDS, Role.SHARD: MEMBER_COMMANDS, Role.CONFIG: CONFIG_COMMANDS}
 
 

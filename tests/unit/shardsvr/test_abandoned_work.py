@@ -13,7 +13,7 @@ from psdb_server.dispatch.operations import Operations
 from psdb_server.optimizations import Optimizations
 from psdb_world.real import RealClock
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def test_an_abandoned_error_is_not_reported_as_unretrieved() -> None:

@@ -134,7 +134,7 @@ PLACED = st.one_of(shapes(), shapes(), st.lists(shapes(), min_size=1, max_size=3
 SETTINGS = settings(max_examples=examples(60), suppress_health_check=list(HealthCheck))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @SETTINGS
 @given(st.lists(PLACED, max_size=12), conditions(), st.booleans())
 def test_a_2dsphere_index_finds_what_a_scan_finds(
@@ -154,7 +154,7 @@ def test_a_2dsphere_index_finds_what_a_scan_finds(
         assert "IXSCAN" in stages_of(kit.winning(query))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @SETTINGS
 @given(st.lists(PLACED, max_size=14), SPOTS, st.sampled_from([None, 0.0, 1e5, 3e6]),
        st.sampled_from([None, 0.0, 1e5, 5e6, 2e7]), st.integers(1, 5))  # fmt: skip
@@ -226,7 +226,7 @@ def random_point(chance: random.Random) -> sphere.Vector:
     return sphere.from_degrees(chance.uniform(-180, 180), latitude)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_cells_enclose_their_points_and_numbers_nest() -> None:
     chance = random.Random(11)
     for _ in range(500):
@@ -263,7 +263,7 @@ def test_a_large_polygon_has_a_small_covering() -> None:
     assert len(cover_geometry(shape)) <= 24
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_near_examines_few_documents() -> None:
     chance = random.Random(3)
     documents = [
@@ -393,7 +393,7 @@ def test_an_update_keeps_or_removes_the_index_entry() -> None:
     assert ids[:4] == [0, 1, 2, 5]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_many_documents_at_one_point_are_returned_in_batches() -> None:
     documents = [{"_id": n, "loc": [1, 2]} for n in range(3000)]
     for key in ("2dsphere", "2d"):
@@ -406,7 +406,7 @@ def test_many_documents_at_one_point_are_returned_in_batches() -> None:
         assert sorted(record.rid for record in found) == sorted(kit.collection.records)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_distance_to_a_cell_is_never_overestimated() -> None:
     rng = random.Random(3)
     for _ in range(3000):

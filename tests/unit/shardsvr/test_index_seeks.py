@@ -35,7 +35,7 @@ def _condition(rng):
     )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("thresholds", [{}, SMALL], ids=["default", "small"])
 def test_a_scan_returns_the_keys_in_bounds_in_order(thresholds):
     rng = random.Random(1)
@@ -51,7 +51,7 @@ def test_a_scan_returns_the_keys_in_bounds_in_order(thresholds):
                 assert found == plain, (query, sort)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_merge_returns_the_order_of_a_sort():
     rng = random.Random(2)
     for _ in range(40):
@@ -68,7 +68,7 @@ def test_a_merge_returns_the_order_of_a_sort():
         ]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_merge_of_several_indexes_returns_the_order_of_a_sort():
     rng = random.Random(3)
     for _ in range(40):
@@ -131,7 +131,7 @@ def test_short_gaps_are_read_through_after_a_long_one(monkeypatch, direction):
     assert len(reads) < 50
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_merge_checks_its_buffers_only_after_a_removal(monkeypatch):
     kit = Kit([{"a": n % 20, "b": n} for n in range(2000)], [{"key": {"a": 1, "b": 1}}])
     reads, scan = [], Index.scan
@@ -143,7 +143,7 @@ def test_a_merge_checks_its_buffers_only_after_a_removal(monkeypatch):
     assert len(reads) < 2 * 20
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("path", ["a", "a.b", "a.0"])
 def test_an_equality_in_expr_has_the_matches_of_a_scan(path):
     rng, scalars = random.Random(path), [1, 1.0, 2, "1", True, None]
@@ -190,7 +190,7 @@ def test_a_wildcard_index_ignores_changes_outside_its_subtree():
     assert [kit.ids({"a.x": x}, hint="w") for x in (1, 3)] == [[], [1]]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_long_or_has_the_matches_of_its_branches_with_any_index():
     rng = random.Random(5)
     for _ in range(25):

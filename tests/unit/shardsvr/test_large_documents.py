@@ -101,7 +101,7 @@ OTHER_WORK: dict[str, tuple[Doc, int]] = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("name", OTHER_WORK)
 def test_other_work_on_a_large_document_is_sliced(name: str) -> None:
     command, count = OTHER_WORK[name]
@@ -120,7 +120,7 @@ def test_other_work_on_a_large_document_is_sliced(name: str) -> None:
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "kept"),
     [({"capped": True, "size": 2**20, "max": 3}, 3), ({"timeseries": {"timeField": "d"}}, 4)],
@@ -157,7 +157,6 @@ def test_a_large_insert_evicts_many_documents_in_slices() -> None:
 
 
 @pytest.mark.sweep("False")
-@pytest.mark.slow
 @pytest.mark.parametrize("is_duplicate", [False, True])
 def test_a_large_insert_during_a_unique_index_build(is_duplicate: bool) -> None:
     async def scenario(server: Deployment) -> None:
@@ -190,7 +189,7 @@ def test_a_merge_loses_no_concurrent_update() -> None:
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_validate_during_writes_computes_the_keys_of_a_document_once() -> None:
     async def scenario(server: Deployment) -> None:
         await server.run({"createIndexes": "c", **MULTIKEY})
@@ -204,7 +203,7 @@ def test_validate_during_writes_computes_the_keys_of_a_document_once() -> None:
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["insert", "update", "delete"])
 def test_a_write_unit_is_limited_in_bytes(name: str) -> None:
     documents = [{"_id": n, "s": "x" * (units.BYTES_MAX // 5 - 100)} for n in range(14)]
@@ -225,7 +224,7 @@ def test_a_write_unit_is_limited_in_bytes(name: str) -> None:
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_concurrent_updates_all_take_effect() -> None:
     async def scenario(server: Deployment) -> None:
         await server.run(insert(LARGE))
@@ -292,7 +291,7 @@ def test_an_interrupted_write_changes_nothing(name: str, how: str, code: int) ->
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_large_commit_is_sliced_and_atomic() -> None:
     async def scenario(server: Deployment) -> None:
         await server.run(INDEX)
@@ -310,7 +309,7 @@ def test_a_large_commit_is_sliced_and_atomic() -> None:
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_validate_looks_up_the_keys_of_a_suspect_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     keys, holds = [], index.Index.holds
 
@@ -333,7 +332,7 @@ def test_validate_looks_up_the_keys_of_a_suspect_in_order(monkeypatch: pytest.Mo
     assert len(keys) == 2 * COUNT
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_phrases_of_a_text_search_are_checked_in_slices() -> None:
     phrases = " ".join(f'-"w {number}"' for number in range(COUNT))
 

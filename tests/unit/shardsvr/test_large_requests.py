@@ -19,7 +19,7 @@ BATCHES = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("name", BATCHES)
 def test_a_batch_yields_between_statements(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(units, "DOCUMENTS_MAX", 10)
@@ -34,7 +34,6 @@ def test_a_batch_yields_between_statements(name: str, monkeypatch: pytest.Monkey
     on_deployment(scenario)
 
 
-@pytest.mark.slow
 @pytest.mark.sweep
 @pytest.mark.parametrize("shards", [2, 1])
 @pytest.mark.parametrize(
@@ -75,7 +74,7 @@ def test_an_oversized_batch_is_neither_split_nor_decoded(monkeypatch: pytest.Mon
     assert len(frames.parse(message_of(deletes(50))).sequences[0][1]) == 50
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_excess_stages_are_not_decoded() -> None:
     def aggregate(count: int) -> Doc:
         stage = {"$set": {"a": [{"b": "x" * 300}]}}

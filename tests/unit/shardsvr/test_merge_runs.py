@@ -42,7 +42,7 @@ def document(rng, on):
     return fields | {name: others[name] for name in rng.sample(list(others), rng.randrange(4))}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("on", ["_id", "k"])
 def test_runs_agree_with_single_writes(monkeypatch, on):
     async def scenario(server):
@@ -79,7 +79,7 @@ def test_many_documents_share_a_log_entry(mode):
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_concurrent_merges_lose_no_update(monkeypatch):
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 100)
 

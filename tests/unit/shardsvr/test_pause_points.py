@@ -110,7 +110,7 @@ async def load(server: Deployment, count: int) -> None:
     await server.run({"insert": "c", "documents": [{"_id": 0, "n": 0, "a": list(range(count))}]})
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("name", sample(list(REQUESTS), 2))
 def test_a_large_request_is_sliced_and_linear(name: str) -> None:
     async def scenario(server: Deployment) -> None:
@@ -137,7 +137,7 @@ MANY_OPERANDS: dict[str, Doc] = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_vectorized", [True, False])
 @pytest.mark.parametrize("name", sample(list(MANY_OPERANDS), 1))
 def test_many_operands_on_a_batch_are_sliced(
@@ -210,7 +210,7 @@ def test_many_search_terms_share_scans(is_scored: bool, monkeypatch: pytest.Monk
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_logging_a_slow_query_does_not_read_its_filter() -> None:
     async def scenario(server: Deployment) -> None:
         await load(server, 1)

@@ -54,7 +54,7 @@ def collection(chance: random.Random, kinds: list[int]) -> tuple[Kit, list[str]]
     return Kit(documents, [{"key": k, "name": n} for n, k in indexes.items()]), list(indexes)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_no_plan_examines_three_times_the_documents_of_the_best() -> None:
     """The best plan is the one that looks at the fewest keys and documents together."""
     wrong = []
@@ -83,7 +83,7 @@ def looked(kit: Kit, query: Document, **options: Any) -> tuple[int, int]:
     return stats["totalDocsExamined"], stats["totalKeysExamined"]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_sort_order_does_not_justify_scanning_everything() -> None:
     # The index on `a` has a first batch long before the one on `c` has all it must sort.
     kit = Kit(

@@ -227,7 +227,7 @@ def test_explain_counts_what_ran(kit: Kit) -> None:
         assert stage["nReturned"] == stage["advanced"] == 100
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_explain_of_all_plans() -> None:
     kit = Kit([{"a": i % 10, "b": i % 100} for i in range(1000)],
               [{"key": {"a": 1}}, {"key": {"b": 1}}])  # fmt: skip
@@ -304,7 +304,7 @@ def test_uses_are_counted() -> None:
 # The cache.
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_winning_plan_is_cached_by_shape() -> None:
     kit = Kit([{"a": i % 10, "b": i % 100} for i in range(1000)],
               [{"key": {"a": 1}}, {"key": {"b": 1}}])  # fmt: skip
@@ -331,7 +331,7 @@ def test_an_inefficient_cached_plan_is_replanned() -> None:
     assert other["inputStage"]["indexName"] == "b_1"
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", sample(range(25), 6))
 def test_at_most_three_times_the_best_plan_is_examined(seed: int) -> None:
     """The chosen plan examines at most three times as much as the best candidate."""
@@ -367,7 +367,7 @@ def _cost(execution: Execution) -> int:
     return int(execution.root.total("docs_examined"))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_plan_examines_a_bounded_amount_per_step(kit: Kit) -> None:
     execution = kit.plan({"x": 1}).open()
     calls = 0
@@ -382,7 +382,7 @@ def test_a_plan_examines_a_bounded_amount_per_step(kit: Kit) -> None:
     assert [record.document()["x"] for record in [execution.first()] if record] == [4999]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_sorting_a_large_input() -> None:
     rng = random.Random(1)
     kit = Kit([{"x": rng.random(), "y": i % 7} for i in range(25_000)])
@@ -469,7 +469,7 @@ def test_a_dropped_collection_ends_the_plan() -> None:
     assert caught.value.code == 175
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_cached_plan_that_does_not_fit_the_constants_is_not_used() -> None:
     """A partial index offers its skip scan to some queries of a shape only."""
     kit = Kit(

@@ -135,7 +135,7 @@ EXAMPLES = settings(
 )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @EXAMPLES
 @given(st.lists(DOCUMENTS, max_size=12), st.lists(indexes(), min_size=1, max_size=3), filters())
 def test_indexes_do_not_change_what_is_found(
@@ -219,7 +219,7 @@ def test_elements_of_one_array_are_kept_apart(seed: int) -> None:
             assert keys == sorted(keys), (query, sort)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @EXAMPLES
 @given(st.lists(DOCUMENTS, max_size=12), st.lists(indexes(), min_size=1, max_size=3), filters())
 def test_counting_counts_what_is_found(
@@ -233,7 +233,7 @@ def test_counting_counts_what_is_found(
     assert total == len(matching(kit, query))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @EXAMPLES
 @given(st.lists(DOCUMENTS, max_size=12), st.lists(indexes(), min_size=1, max_size=3), filters(),
        st.dictionaries(st.sampled_from(["a", "b", "a.x", "c"]), st.sampled_from([1, -1]),
@@ -259,7 +259,7 @@ def test_indexes_do_not_change_the_order(
     assert len({document["_id"] for document in found}) == len(found)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @EXAMPLES
 @given(st.lists(DOCUMENTS, max_size=12), st.lists(indexes(), min_size=1, max_size=3),
        filters() | st.just({}), st.sampled_from(["a", "b", "a.x", "c"]))  # fmt: skip
@@ -281,7 +281,7 @@ def values_at(documents: list[Document], path: str) -> list[bytes]:
     return sorted(found)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @EXAMPLES
 @given(st.lists(DOCUMENTS, max_size=12), st.lists(indexes(), min_size=1, max_size=2), filters(),
        st.booleans())  # fmt: skip

@@ -63,7 +63,6 @@ async def keys_of(server: Deployment) -> int:
     return reply["keysPerIndex"]["a"]
 
 
-@pytest.mark.slow
 def test_the_keys_of_a_large_document_are_checked_in_slices_in_a_transaction() -> None:
     async def scenario(server: Deployment) -> None:
         await server.run(INDEX)
@@ -87,7 +86,7 @@ def test_the_keys_of_a_large_document_are_checked_in_slices_in_a_transaction() -
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, FIRST], ids=["alone", "in a transaction"])
 @pytest.mark.parametrize("code", sample([11000, 121], 1))
 def test_a_large_write_is_refused_in_slices(code: int, options: Doc) -> None:
@@ -118,7 +117,7 @@ DURING: dict[str, Doc] = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("name", sample(list(DURING), 2))
 def test_a_plan_that_becomes_stale_is_made_again_in_slices(name: str) -> None:
     async def scenario(server: Deployment) -> None:
@@ -140,7 +139,7 @@ def test_a_plan_that_becomes_stale_is_made_again_in_slices(name: str) -> None:
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_small_inserts_do_not_make_a_large_one_check_its_keys_at_once() -> None:
     async def scenario(server: Deployment) -> None:
         await server.run(INDEX)
@@ -175,7 +174,7 @@ def test_indexes_are_rebuilt_in_slices(name: str) -> None:
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [
@@ -210,7 +209,7 @@ def test_apply_ops_yields_between_operations() -> None:
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("kind", sample(["insert", "update", "bulkWrite"], 1))
 def test_a_router_splits_a_large_batch_in_slices(
     kind: str, monkeypatch: pytest.MonkeyPatch
@@ -239,7 +238,7 @@ def test_a_router_splits_a_large_batch_in_slices(
     on_deployment(scenario, shards=2)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_router_pauses_around_joining_the_results_of_a_bulk_write(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -263,7 +262,7 @@ def test_a_router_pauses_around_joining_the_results_of_a_bulk_write(
     on_deployment(scenario, shards=2)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_batch_of_many_small_documents_is_measured_in_linear_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -280,7 +279,7 @@ def test_a_batch_of_many_small_documents_is_measured_in_linear_time(
     assert COUNT <= sum(measured) <= 10 * COUNT
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_pipelines_of_a_facet_pause() -> None:
     doubled = {"$map": {"input": "$a", "in": {"$multiply": ["$$this", 2]}}}
     facet = {"$facet": {name: [{"$project": {"n": {"$sum": doubled}}}] for name in "xy"}}
@@ -297,7 +296,7 @@ def test_the_pipelines_of_a_facet_pause() -> None:
     on_deployment(scenario)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_pipeline_holds_few_heavy_documents_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     sizes, add = [], GroupTable.add
     monkeypatch.setattr(
@@ -316,7 +315,7 @@ def test_a_pipeline_holds_few_heavy_documents_at_a_time(monkeypatch: pytest.Monk
     assert sizes == [16] * 4
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_densify_counts_integers_without_general_arithmetic(monkeypatch) -> None:
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 20_000)  # the scheduler's calls would count too
 

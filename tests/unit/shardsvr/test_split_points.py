@@ -37,7 +37,6 @@ def test_neither_batches_nor_a_restart_change_a_split_point(seed, monkeypatch):
     run(scenario, SimDisk())
 
 
-@pytest.mark.slow
 def test_a_run_of_large_documents_is_not_read_again_for_each_slice(monkeypatch):
     async def scenario(world):
         engine = await open_engine(world, eager_documents=20)

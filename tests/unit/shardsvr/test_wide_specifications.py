@@ -11,7 +11,7 @@ from psdb_base.scheduling import pausing
 from support.stall_kit import Deployment, Doc, on_deployment
 from support.work import LoopWork
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 
 def fields(count: int, value: Any = 1, form: str = "f{}") -> Doc:

@@ -168,7 +168,7 @@ def test_the_ordinary_path_agrees(monkeypatch, name):
     assert found == on_deployment(scenario, shards)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_ids_and_empty_timestamps_are_filled_in():
     async def scenario(server):
         await server.run(insert(wide(k=1), wide(k=2, t=Timestamp(0, 0))))
@@ -190,7 +190,7 @@ RIVALS = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("rival", RIVALS)
 def test_a_change_during_any_pause_is_respected(monkeypatch, rival):
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 200)

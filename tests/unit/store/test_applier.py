@@ -28,7 +28,7 @@ async def _win(engine: Engine, term: int) -> None:
     await engine.committed(engine.raft_log.begin_term(term))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", sample(range(12), 3))
 def test_a_follower_has_the_leaders_state_at_every_commit(seed: int) -> None:
     async def main(world: World) -> None:
@@ -128,7 +128,7 @@ def test_lines_that_do_not_fit_are_refused() -> None:
     run(main, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_power_cut_during_segment_truncation_leaves_no_gap() -> None:
     """Removals can become durable in any order, which must not leave a gap between segments."""
     images: list[SimDisk] = []

@@ -158,7 +158,6 @@ async def with_a_run_of_large_documents(world, seed, **options):
     return engine, engine.collection("db", "c"), list(map(encode, docs))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", sample(range(4), 1))
 def test_a_cold_scan_reads_a_run_of_large_documents_once(seed, monkeypatch):
     async def scenario(world):
@@ -172,8 +171,7 @@ def test_a_cold_scan_reads_a_run_of_large_documents_once(seed, monkeypatch):
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", sample(range(4), 1))
 def test_an_index_build_holds_few_of_a_run_of_large_documents(seed, monkeypatch):
     def warm(c, records, original=Collection.warm):

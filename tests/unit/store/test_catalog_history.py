@@ -40,7 +40,7 @@ def test_a_collection_is_kept_until_the_last_view_closes() -> None:
         catalog.history.as_of("db.a", None, 2)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_name_that_is_reused_many_times_keeps_a_bounded_history() -> None:
     catalog, versions = _catalog_at_time_2()
     with versions.open_view(2):

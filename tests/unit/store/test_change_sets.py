@@ -83,7 +83,7 @@ async def log_of(engine: Engine) -> list[bytes]:
     return await engine.journal.read(0, 10_000, engine.log_end)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", sample(range(20), 2))
 def test_a_sliced_commit_equals_an_ordinary_one(seed: int) -> None:
     async def main(world: World, *, is_sliced: bool) -> Any:
@@ -129,7 +129,7 @@ async def check_follower(world: World, leader: Engine, lines: list[bytes]) -> No
     check_consistent(follower)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", sample(range(10), 1))
 @pytest.mark.parametrize("kind", ["prepared", "prepared, creating", "creating"])
 def test_a_sliced_two_phase_commit_equals_an_ordinary_one(
@@ -261,7 +261,7 @@ def test_a_sliced_commit_is_undone_without_computing_keys(seed: int) -> None:
     run(main, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("is_ordered", [False, True])
 def test_publishing_makes_no_call_per_insert_or_delete(is_ordered: bool) -> None:
     async def main(world: World) -> None:

@@ -90,8 +90,7 @@ def flips(request):
     return flipped
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_every_flipped_bit_is_rejected_or_truncated(store, flips):
     """The journal ends with a durability marker, so only damage to that marker is truncated."""
     disk, states, data = store
@@ -108,7 +107,7 @@ def test_every_flipped_bit_is_rejected_or_truncated(store, flips):
         assert f"{JOURNAL}:{line}" in str(refusal.value)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_flip_without_a_later_durability_marker_is_truncated(
     store: tuple[SimDisk, dict[int, State], bytes],
 ) -> None:
@@ -174,7 +173,7 @@ def _checkpointed() -> tuple[SimDisk, State]:
     return disk, run(scenario, disk)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name", ["manifest.json", "member.json", "data/d/c/00000001.jsonl", "sessions/00000002.jsonl"]
 )
@@ -191,7 +190,7 @@ def test_every_flip_in_other_files_is_refused(name, flips):
         assert caught.value.line in (data.count(b"\n", 0, at) + 1, data.count(b"\n", 0, at))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_data_file_that_lost_its_end_is_refused() -> None:
     disk, _ = _checkpointed()
     path = f"{DBPATH}/data/d/c/00000001.jsonl"

@@ -19,7 +19,6 @@ FIRST = int(os.environ.get("PSDB_CRASH_FIRST", "0"))
 
 
 @pytest.mark.sweep
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + POINTS // POINTS_PER_RUN))
 def test_power_cuts(seed: int) -> None:
     with shrunk(draw_page_thresholds(random.Random(seed))):

@@ -6,8 +6,7 @@ from support.damage_history import check_history
 from support.slices import sample
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", sample(range(60), 2))
 def test_a_history_ends_like_its_model(seed):
     check_history(seed)

@@ -242,7 +242,7 @@ def test_scans_resume_by_record_id_despite_concurrent_changes() -> None:
     scenario(body)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_natural_order_is_compacted_after_most_records_are_deleted() -> None:
     async def body(engine: Engine, c: Any) -> None:
         await put(engine, c, *({"_id": n} for n in range(5000)))
@@ -693,7 +693,7 @@ def test_too_much_uncommitted_makes_writers_wait() -> None:
     run(main, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_small_window_of_the_log_takes_small_segments() -> None:
     megabyte = 2**20
     assert StoreOptions().segment_limit_bytes == 16 * megabyte
@@ -713,7 +713,7 @@ def test_a_small_window_of_the_log_takes_small_segments() -> None:
     run(main, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_long_line_is_read_in_growing_blocks(monkeypatch):
     sizes, reader = [], SegmentReader._reader
 

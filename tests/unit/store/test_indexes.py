@@ -168,7 +168,7 @@ def test_which_updates_affect_an_index(
     assert index_of(pattern, **options).has_same_keys(old, {**old, **change}) is not touched
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(
     st.dictionaries(st.sampled_from("abcx"), bson_values(), max_size=4),
     st.dictionaries(st.sampled_from("abcx"), bson_values(), max_size=2),
@@ -258,7 +258,7 @@ def test_multikey_paths() -> None:
 # Properties
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(st.lists(st.tuples(bson_values(), bson_values()), max_size=12), st.data())
 @settings(max_examples=examples(60))
 def test_scans_are_the_sorted_entries_between_the_bounds(
@@ -296,7 +296,7 @@ def test_scans_are_the_sorted_entries_between_the_bounds(
     assert index.entry_count == len(entries)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(st.dictionaries(st.sampled_from("abc"), bson_values(), max_size=3), st.booleans())
 @settings(max_examples=examples(200))
 def test_the_flat_loop_and_the_expansion_agree(doc: Document, sparse: bool) -> None:
@@ -327,7 +327,7 @@ def _engine_test(body: Any) -> None:
     run(main, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_indexes_follow_random_writes() -> None:
     async def body(engine: Engine, c: Any) -> None:
         rng = random.Random(5)

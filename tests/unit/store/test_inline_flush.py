@@ -81,7 +81,7 @@ def test_a_read_that_overtakes_the_write_over_the_padding_reports_no_damage(seed
     run(scenario, QuickDisk(seed))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_log_continues_across_padding_markers_and_segments():
     async def scenario(world):
         engine, c = await ready(world, segment_bytes=150_000, recent_bytes=2000)

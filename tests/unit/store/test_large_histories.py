@@ -41,7 +41,7 @@ def scanned(c: Collection, view: ReadView) -> list[int]:
     return [rid for _, rid in found]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_index_scan_reads_the_old_entries_in_batches() -> None:
     def calls(count: int) -> int:
         async def main(world: World) -> int:

@@ -23,7 +23,7 @@ VALUES = {
 }
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "field"),
     [

@@ -18,7 +18,7 @@ from support.simdisk import SimDisk
 from support.store_workload import recover, workload
 from support.thresholds import draw_page_thresholds, shrunk
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 RUNS_MAX = int(os.environ.get("PSDB_FSYNC_RUNS", "3000"))
 POINTS_PER_RUN = 60

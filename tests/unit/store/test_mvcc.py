@@ -87,7 +87,7 @@ INDEXES: list[dict[str, Any]] = [
 ]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(size(3, 10)))
 def test_views_see_one_snapshot_despite_writes(seed: int) -> None:
     async def main(world: World) -> None:
@@ -120,8 +120,7 @@ def test_views_see_one_snapshot_despite_writes(seed: int) -> None:
     run(main, SimDisk())
 
 
-@pytest.mark.workload
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_recent_view_skips_the_history_and_an_earlier_one_still_reads_it() -> None:
     async def main(world: World) -> None:
         rng = random.Random(1)
@@ -182,7 +181,6 @@ async def _make_collection(engine: Engine) -> Collection:
 
 
 @pytest.mark.sweep("0")
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", sample(range(5), 2))
 def test_the_committed_state_is_that_at_the_commit_point(seed: int) -> None:
     """This holds regardless of later writes, undo, and how far the commit point moves."""
@@ -358,7 +356,7 @@ def test_undo_during_an_index_build() -> None:
     run(main, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", sample(range(4), 2))
 def test_history_is_read_at_any_cluster_time_of_the_window(seed: int) -> None:
     async def main(world: World) -> None:
@@ -441,7 +439,7 @@ def test_the_window_of_history_opens_and_closes_while_the_store_runs() -> None:
     run(main, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_small_versions_count_their_overhead() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world, history_ms=10**9, history_bytes=40_000)

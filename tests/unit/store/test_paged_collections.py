@@ -66,7 +66,7 @@ def flipped(data, stride):
     return bytes(byte ^ (at % stride == stride - 1) for at, byte in enumerate(data))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_startup_reads_neither_documents_nor_pages(monkeypatch):
     monkeypatch.setattr(roots, "_TAIL_BYTES", 256)
 
@@ -89,7 +89,7 @@ def test_startup_reads_neither_documents_nor_pages(monkeypatch):
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize(
     "edit",
     [None, lambda data: data[: len(data) // 2], lambda data: flipped(data, 97), lambda _: b""],
@@ -131,7 +131,7 @@ def test_derived_files_are_rebuilt(edit, suffix, while_running, monkeypatch):
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_stale_derived_files_are_not_used(monkeypatch):
     async def scenario(world):
         await stopped(world)
@@ -299,7 +299,7 @@ def test_a_batch_of_columns_keeps_its_versions():
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_files_of_dropped_collections_and_old_pages_are_removed():
     async def scenario(world):
         await stopped(world)
@@ -345,7 +345,7 @@ def test_a_drop_during_a_compaction_leaves_no_data_file(options, monkeypatch):
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_many_small_collections_are_paged_until_startup_is_short():
     async def scenario(world):
         engine = await open_engine(world, eager_documents=COUNT)
@@ -382,7 +382,7 @@ def test_small_changes_of_large_documents_trigger_a_checkpoint_and_throttle_the_
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_records_leave_room_for_the_pages_that_have_not_been_read():
     async def scenario(world):
         engine = await open_engine(world, eager_documents=20)

@@ -71,7 +71,7 @@ def test_a_tree_and_its_snapshots_behave_like_sets(seed):
         assert tree.size_bytes == sum(map(len, model))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_scattered_changes_of_stored_pages_read_and_write_nothing():
     disk, rng = SimDisk(), random.Random(1)
     store, entries = new_store(disk, 0), sorted({rng.randbytes(8) for _ in range(20_000)})

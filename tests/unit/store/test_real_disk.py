@@ -73,7 +73,6 @@ def test_files_are_private_and_lines_are_json(tmp_path: Path) -> None:
     real_run(again)
 
 
-@pytest.mark.slow
 def test_padding_exists_only_while_the_journal_is_busy(tmp_path: Path) -> None:
     options = StoreOptions(background=False, idle_seconds=60, segment_bytes=20_000)
 
@@ -127,7 +126,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_abrupt_exit_loses_nothing(tmp_path: Path) -> None:
     dbpath = tmp_path / "db"
     acknowledged = -1

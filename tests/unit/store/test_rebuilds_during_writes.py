@@ -51,7 +51,7 @@ def lose_pages(disk):
             disk.open(path).truncate(0)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("undo", [False, True])
 @pytest.mark.parametrize("write", WRITES)
 def test_pages_can_be_lost_before_any_read_of_a_write(write, undo, monkeypatch):

@@ -61,7 +61,7 @@ def test_reading_the_bytes_reloads_an_evicted_record() -> None:
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("restart", [False, True])
 def test_a_scan_reads_adjacent_records_together(restart: bool) -> None:
     async def scenario(world: World) -> None:
@@ -84,7 +84,7 @@ def test_a_scan_reads_adjacent_records_together(restart: bool) -> None:
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_startup_creates_records_lazily():
     async def scenario(world):
         engine, c = await filled(world, 1000)
@@ -136,7 +136,7 @@ def test_extreme_values_round_trip_bit_for_bit(saved):
     assert run(read, disk.copy()) == list(map(encode, rows))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_lines_of_all_sizes_are_read_back_whole() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world, cache_bytes=0)
@@ -155,7 +155,7 @@ def test_lines_of_all_sizes_are_read_back_whole() -> None:
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_bound_holds_and_small_collections_stay() -> None:
     async def scenario(world: World) -> None:
         # Unpaged tables would take the whole budget, and leave barely room for the small records.
@@ -182,7 +182,7 @@ def test_the_bound_holds_and_small_collections_stay() -> None:
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["drop", "delete"])
 def test_cache_and_tables_release_the_memory_of_removed_records(how, monkeypatch):
     monkeypatch.setattr(DOCUMENT_CACHE, "_records", deque())
@@ -209,7 +209,7 @@ def test_cache_and_tables_release_the_memory_of_removed_records(how, monkeypatch
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_superseded_records_do_not_count_toward_the_limit() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world, cache_bytes=10**6)
@@ -227,7 +227,7 @@ def test_superseded_records_do_not_count_toward_the_limit() -> None:
     run(scenario, SimDisk())
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", sample(range(6), 2))
 def test_memory_indexes_and_restarts_change_no_answer(seed: int) -> None:
     """The same random operations, with and without each of them, give the same documents."""

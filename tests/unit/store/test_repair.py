@@ -74,7 +74,7 @@ async def repaired(world):
     return salvage.findings
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(60))
 def test_one_or_two_mistakes_give_all_the_data_or_an_error(seed):
     older, files, state = build()
@@ -132,7 +132,7 @@ def test_a_damaged_line_loses_one_document_once_the_journal_is_trimmed():
     assert disk.files()[DATA.replace("/data/", "/damaged/1/data/")] == files[DATA]
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_repair_survives_a_power_failure_at_any_point():
     _, files, state = build()
     files[DATA] = files[DATA].replace(b'"n":5}', b'"n":#}')

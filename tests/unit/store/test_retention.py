@@ -61,7 +61,6 @@ def test_the_oldest_snapshots_expire_at_the_limit(history_ms):
     run(main, SimDisk())
 
 
-@pytest.mark.slow
 def test_an_old_version_does_not_keep_its_dropped_collection():
     async def main(world):
         engine = await open_engine(world, history_bytes=0)

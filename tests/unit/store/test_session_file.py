@@ -203,7 +203,6 @@ def test_sessions_with_one_uuid_are_distinguished_by_user_and_write() -> None:
     assert [SessionId.read(lsid.document) for lsid in ids] == ids
 
 
-@pytest.mark.slow
 @pytest.mark.sweep
 @pytest.mark.parametrize("seed", range(20))
 def test_large_results_leave_memory_and_are_read_back_exactly(seed: int) -> None:

@@ -83,7 +83,7 @@ def test_the_store_equals_the_snapshot_and_continues_after_it(seed: int) -> None
     run(main, SimDisk(seed))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_seed_1042_a_snapshot_abandoned_during_installation_keeps_its_files() -> None:
     """The member was stopped midway, and removed files that its manifest already named."""
 
@@ -105,7 +105,7 @@ def test_seed_1042_a_snapshot_abandoned_during_installation_keeps_its_files() ->
     run(main, SimDisk(3))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("turns", [0, 1, 2, 4, 8, 16, 32])
 def test_seed_2229_a_running_checkpoint_leaves_the_snapshot_intact(turns: int) -> None:
     """The checkpoint continued in the replaced store, and even wrote that store's manifest."""
@@ -172,7 +172,7 @@ def _cut_before_the_manifest(incoming: snapshot.IncomingSnapshot) -> None:
         disk.rename = rename
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_damaged_snapshot_is_refused() -> None:
     async def main(world: World) -> None:
         leader = await _leader(world, 5)
@@ -210,7 +210,6 @@ def test_evicted_results_are_part_of_the_snapshot() -> None:
     run(main, SimDisk())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["none", "root", "pages", "blocks", "offsets", "key version"])
 def test_derived_files_accompany_a_snapshot_and_are_used_if_intact(fault, monkeypatch) -> None:
     async def main(world: World) -> None:

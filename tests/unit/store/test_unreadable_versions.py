@@ -59,7 +59,6 @@ def seen(view, c):
     return [record and record.raw for record in (*found, *view.scan(c, None, 10))], entries
 
 
-@pytest.mark.slow
 @pytest.mark.sweep
 @pytest.mark.parametrize("seed", range(6))
 def test_views_outlast_any_number_of_updates(seed, monkeypatch):
@@ -138,7 +137,6 @@ def test_a_transaction_conflicts_with_the_keys_of_pruned_versions():
     run(main, SimDisk())
 
 
-@pytest.mark.slow
 @pytest.mark.sweep
 @pytest.mark.parametrize("seed", range(12))
 def test_repeated_writes_of_a_transaction_are_committed_and_replayed(seed):

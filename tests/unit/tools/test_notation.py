@@ -75,7 +75,7 @@ def test_errors_include_their_position(text: str, why: str) -> None:
     assert why in str(failure.value)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(st.recursive(
     st.none() | st.booleans() | st.integers(-(2**31), 2**31 - 1) | st.text()
     | st.floats(allow_nan=False, allow_infinity=False),

@@ -69,7 +69,7 @@ def test_overlapping_rules_mask_a_value_once() -> None:
     assert rules.rewrite("shop.users", raw) == rules.rewrite("shop.orders", raw) != raw
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(
     st.one_of(
         st.text(),
@@ -138,7 +138,6 @@ def test_equal_numbers_of_different_types_stay_equal(number) -> None:
 
 
 @pytest.mark.sweep
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "values",
     [

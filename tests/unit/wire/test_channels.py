@@ -280,7 +280,7 @@ def test_priorities_when_connections_are_scarce(world):
     with_pool(world, test, size_max=4)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_request_waits_when_the_system_has_no_descriptor_left(world):
     async def test(node, pool, server):
         first = asyncio.create_task(pool.command("db", {"wait": 1}))
@@ -496,7 +496,7 @@ def test_connections_idle_for_long_are_closed(world):
     with_pool(world, test, idle_seconds_max=0.01, size_min=2)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_large_messages_both_ways(world):
     async def run():
         async def handler(connection, message):

@@ -135,7 +135,7 @@ def test_cut_headers(size):
         decompress(raw, NAMES)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(max_examples=examples(300))
 @given(st.data())
 def test_any_change_gives_a_message_or_an_error(data):

@@ -146,7 +146,7 @@ class Life:
         self.connection.connection_lost(None)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_every_transition_is_in_the_table(world: Any, attach: Any, log: ListLog) -> None:
     seen: set[str] = set()
 

@@ -90,7 +90,7 @@ def outcome(pieces: list[bytes], limit: int) -> tuple[list[bytes], str]:
     return messages, ""
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(
     st.lists(st.sampled_from(sorted(SAMPLES)), max_size=8),
     st.binary(max_size=40),
@@ -289,7 +289,7 @@ def test_every_changed_bit_fails_the_checksum_or_the_structure(name):
             parse(bytes(changed))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @settings(max_examples=examples(300))
 @given(st.data())
 def test_any_bytes_are_a_message_or_an_error(data):

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.workload
+pytestmark = pytest.mark.long
 
 PROGRAM = """
 import asyncio, sys, time

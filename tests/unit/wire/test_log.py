@@ -128,7 +128,7 @@ VALUES = st.recursive(
 )
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @given(st.dictionaries(TEXT, VALUES, max_size=4), st.booleans())
 def test_any_attributes_give_one_line_of_json(attr, readable):
     output = Written()
@@ -187,7 +187,7 @@ def test_the_last_lines_are_kept():
     assert kept == list(range(10, LINES_KEPT + 10))
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_an_error_in_a_line_is_not_kept_alive():
     class Document(dict):
         pass

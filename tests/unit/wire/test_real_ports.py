@@ -155,7 +155,7 @@ def test_files_and_directories_are_fully_synced_on_macos(
     assert len(synced) == falls_back
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_lock_is_taken_once_and_across_processes(disk, tmp_path):
     path = str(tmp_path / "psdb.lock")
     release = disk.lock(path)
@@ -340,7 +340,7 @@ def test_a_seed_makes_randomness_repeatable():
     assert first.clock.monotonic() <= first.clock.monotonic()
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_the_import_is_lean():
     script = (
         "import sys, psdb_world.real, psdb_wire.server, psdb_wire.pool\n"

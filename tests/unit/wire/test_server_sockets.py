@@ -188,7 +188,7 @@ def test_connections_beyond_the_rate_limit_wait(play):
     play(script)
 
 
-@pytest.mark.workload
+@pytest.mark.long
 def test_a_client_that_does_not_read_gets_backpressure(play, ping):
     """Replies of 1 MB stop when the socket buffers are full, and later all arrive in order."""
 

@@ -7,7 +7,7 @@ import pytest
 from sim.explorer.cases import Share
 from sim.explorer.operating.exploration import Explorer, parse_case, report
 
-pytestmark = [pytest.mark.workload, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 
 @pytest.mark.parametrize(("suite", "slices"), [("procedures", 4), ("clocks", 7), ("restarts", 61)])

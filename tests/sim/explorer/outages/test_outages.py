@@ -14,7 +14,6 @@ from sim.explorer.outages.requests import SILENCE_SECONDS, Outage, outcomes
 from sim.explorer.requests import REQUESTS
 from support.sources import ROOT
 
-pytestmark = pytest.mark.slow
 SLICES = 16
 COLUMNS = {
     "Another shard is down": (C, "minority"),
@@ -77,7 +76,7 @@ def test_requests_without_a_config_primary(explorer):
     check(explorer, [[case, *others]])
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("suite", SUITES)
 def test_a_slice(explorer, pytestconfig, suite):
@@ -92,7 +91,7 @@ def table_of_the_manual():
     return {name: dict(zip(columns, cells, strict=True)) for name, *cells in rows}
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("column", COLUMNS)
 def test_the_table_of_the_manual(explorer, column):

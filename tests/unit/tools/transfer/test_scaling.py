@@ -15,8 +15,6 @@ from psdb.tools.transfer.extended_json import reader as json_reader
 from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ReadOptions
 
-pytestmark = pytest.mark.slow
-
 TEXT = "x" * 200
 FORMATS = {
     "csv": ("n,text\n", f'%d.5,"{TEXT}"\n', ""),
@@ -39,7 +37,7 @@ def measure(path: Path, rows: int) -> tuple[int, int]:
     return sum(entry.callcount for entry in profile.getstats()), peak
 
 
-@pytest.mark.workload
+@pytest.mark.long
 @pytest.mark.parametrize("suffix", FORMATS)
 def test_ten_times_the_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, suffix: str) -> None:
     monkeypatch.setattr(json_reader, "_CHUNK_CHARACTERS", 8 * 1024)

@@ -16,8 +16,6 @@ from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.workbooks import reader
 from support.transfer_kit import check, read, same_bson, xls
 
-pytestmark = pytest.mark.slow
-
 ROWS = [
     ["name", "price", "zip", "day", "sold"],
     ["lamp", 1.5, "02134", date(2024, 1, 31), True],
