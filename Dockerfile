@@ -60,4 +60,6 @@ RUN apt-get update && apt-get install --yes --no-install-recommends libatomic1 \
  && rm -rf /var/lib/apt/lists/* \
  && python /usr/local/src/database_tools.py "$CONDA_CHANNEL" /usr \
  && printf 'mongosh:\n  forceDisableTelemetry: true\n' > /etc/mongosh.conf
+COPY requirements-parquet.lock /usr/local/src/
+RUN pip install --no-cache-dir --require-hashes -r /usr/local/src/requirements-parquet.lock
 COPY --from=build /psdb/ /

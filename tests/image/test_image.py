@@ -137,6 +137,14 @@ def test_the_contents_of_the_image(single):
         assert "Apache License" in terms
 
 
+def test_parquet_is_exported_and_imported(single):
+    with single() as project:
+        project.up()
+        evaluate(project, "db", "db.getSiblingDB('test').a.insertOne({_id: 1, x: 'y'})")
+        script = "psdb export -c a -o /tmp/a.parquet && psdb import /tmp/a.parquet --dry-run"
+        assert output(project.inside("db", "sh", "-c", script)) == '{"_id":1,"x":"y"}'
+
+
 def test_the_slim_image_has_neither_node_nor_the_tools(single):
     with single(image="psdb:slim") as project:
         project.up()

@@ -308,7 +308,7 @@ def test_parquet_names_its_extra(server, things, tmp_path, monkeypatch) -> None:
     monkeypatch.setitem(sys.modules, "pyarrow", None)
     done = psdb(server, "export", "-c", "things", "-o", str(tmp_path / "out.parquet"))
     assert (done.returncode, list(tmp_path.iterdir())) == (1, [])
-    assert "needs the package pyarrow" in done.stderr
+    assert "install PSDB with the extra 'parquet'" in done.stderr
 
 
 def test_the_results_of_a_pipeline(server: Server, things: Any) -> None:

@@ -19,5 +19,8 @@ else:
 
     def __getattr__(name: str) -> Any:
         if name in ("reader", "writer") and find_spec("pyarrow") is None:
-            raise TransferError("Parquet needs the package pyarrow in PSDB's Python environment")
+            raise TransferError(
+                "Parquet needs pyarrow; install PSDB with the extra 'parquet', or run "
+                "`pip install pyarrow`"
+            )
         return submodule_loader(__name__)(name)
