@@ -52,7 +52,7 @@ from psdb_base.codes import Code
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
-from psdb_wire import identity, previous_release, protocol
+from psdb_wire import identity, protocol
 from psdb_wire.channel import check_reply
 from psdb_wire.frames import build_op_msg, parse
 from psdb_world.ports import World
@@ -97,26 +97,10 @@ def member_handshake(world: World, expected: identity.Expected | None = None) ->
         if expected is not None:
             expected.check_hello(answer)
         yield from _log_in(world, nonce, answer.get("clusterNonce"))
-        if protocol.FIELD in answer:
-            protocol.check(answer)
-        else:
-            yield from _check_release()
+        protocol.check(answer)
         return answer
 
     return greet
-
-
-def _check_release() -> Generator[bytes, bytes]:
-    """Refuse a server that states no protocol, if its version is too old.
-
-    A shard of another cluster refuses this request, and every other command, until `addShard`
-    has completed its departure, and `addShard` then asks again.
-    """
-    try:
-        previous_release.check(decode_reply((yield encode_command(3, {"buildInfo": 1}))))
-    except MongoError as error:
-        if error.code != Code.INCONSISTENT_SHARD_IDENTITY:
-            raise
 
 
 def _log_in(world: World, nonce: bytes, challenge: bytes | None) -> Generator[bytes, bytes]:

@@ -28,9 +28,9 @@ class Protocol(NamedTuple):
     release: str
 
 
-CURRENT: Final = Protocol(2, "0.10.0")
-OLDEST_ACCEPTED: Final = Protocol(1, "0.9.0")
-"""The previous release's protocol. When it is raised, empty `psdb_wire.previous_release`."""
+CURRENT: Final = Protocol(3, "0.11.0")
+OLDEST_ACCEPTED: Final = Protocol(2, "0.10.0")
+"""The previous release's protocol."""
 FIELD: Final = "psdbProtocol"
 """The field of `internalClient`, and of the reply to that `hello`, which has the number."""
 STATEMENT: Final[Document] = {FIELD: CURRENT.number}
@@ -41,15 +41,11 @@ UPGRADE_PATH: Final = (
 
 
 def check(statement: Document) -> None:
-    """Raise IncompatibleServerVersion (188) unless the stated protocol is accepted."""
-    number = statement[FIELD]
+    """Raise IncompatibleServerVersion (188) unless an accepted protocol is stated."""
+    number = statement.get(FIELD)
     if not isinstance(number, int) or number < OLDEST_ACCEPTED.number:
-        raise refusal(f"protocol {number!r}")
-
-
-def refusal(peer_version: str) -> MongoError:
-    return MongoError(
-        Code.INCOMPATIBLE_SERVER_VERSION,
-        f"a server of {peer_version} cannot work with one of version {PSDB_VERSION}, which "
-        f"upgrades one server at a time only from {OLDEST_ACCEPTED.release}. {UPGRADE_PATH}",
-    )
+        raise MongoError(
+            Code.INCOMPATIBLE_SERVER_VERSION,
+            f"a server of an older version cannot work with one of version {PSDB_VERSION}, which "
+            f"upgrades one server at a time only from {OLDEST_ACCEPTED.release}. {UPGRADE_PATH}",
+        )

@@ -55,8 +55,7 @@ PARTIAL: Final[dict[str, dict[str, str]]] = {
         "storageEngine": "stored and reported; has no effect",
     },
     "commands": {
-        "setFeatureCompatibilityVersion": "stored and reported; it affects only which resume "
-        "tokens a change stream accepts",
+        "setFeatureCompatibilityVersion": "stored and reported, but disables no feature",
         "setClusterParameter": "`defaultMaxTimeMS`, `changeStreamOptions`, `changeStreams`, "
         "`pauseMigrationsDuringMultiUpdates`",
         "collMod": "index options: `hidden`, `expireAfterSeconds`, `prepareUnique`, `unique`",

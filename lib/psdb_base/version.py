@@ -2,4 +2,4 @@
 
 from typing import Final
 
-PSDB_VERSION: Final = "0.10.0"
+PSDB_VERSION: Final = "0.11.0.dev0"

@@ -60,9 +60,9 @@ class Endpoint(NamedTuple):
     lease_port: int
     lease_request: str
     lease_reply: str
-    mongodb_version: str = "8.3"
-    tool_request: str = ""
-    reader_password: str = ""
+    mongodb_version: str
+    tool_request: str
+    reader_password: str
     is_writable: bool = True
     is_outdated: bool = False
     warnings: Sequence[str] = ()
@@ -88,7 +88,7 @@ class Endpoint(NamedTuple):
     def read(cls, directory: Path) -> Endpoint | None:
         """Return the published endpoint, or None if there is no complete one."""
         try:
-            fields = cls._field_defaults | json.loads((directory / ENDPOINT).read_bytes())
+            fields = json.loads((directory / ENDPOINT).read_bytes())
             return cls(*(fields[name] for name in cls._fields))
         except OSError, ValueError, KeyError, TypeError:
             return None

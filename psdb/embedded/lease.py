@@ -139,11 +139,6 @@ def acquire(
     except OSError as error:
         where = "a temporary database" if path is None else path
         raise OpenError(f"cannot open {where}: {error.strerror or error}") from error
-    if not lease.endpoint.reader_password:
-        lease.release()
-        raise OpenError(
-            f"an earlier release is serving {directory}; close the programs that use it"
-        )
     if version is not None and lease.endpoint.mongodb_version != wanted:
         lease.release()
         raise OpenError(
@@ -215,7 +210,7 @@ def _connect(directory: Path, place: Path, words: list[str]) -> Lease | None:
     endpoint = Endpoint.read(place)
     if endpoint is None:
         return None
-    request = (TOOL in words and endpoint.tool_request) or endpoint.lease_request
+    request = endpoint.tool_request if TOOL in words else endpoint.lease_request
     connection, expected = socket.socket(), endpoint.lease_reply.encode()
     reply = b""
     with suppress(OSError):

@@ -181,18 +181,13 @@ async def download(
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-    if await _is_secured(run, [begun, *pinned.values()]) if is_secured is None else is_secured:
+    if is_secured is None:
+        is_secured = any(reply["secured"] for reply in (begun, *pinned.values()))
+    if is_secured:
         secured_mark.write(world.disk, target)
     # Like `--until`, the time of a backup is the first that it does not include.
     time = cluster_text(timestamp_to_int(begun["time"]) + 1) if "time" in begun else ""
     return await backup_files.write_index(world.disk, target, log_ends, time)
-
-
-async def _is_secured(run: RunCommand, replies: list[Document]) -> bool:
-    """Return whether a server is secured. Version 0.9.0 does not say, so the login counts."""
-    if all("secured" in reply for reply in replies):
-        return any(reply["secured"] for reply in replies)
-    return bool((await run({"connectionStatus": 1}))["authInfo"]["authenticatedUsers"])
 
 
 class _MemberCopy:
@@ -225,7 +220,7 @@ class _MemberCopy:
 
     async def _write(self, target: str) -> int:
         disk, pinned = self._world.disk, self._pinned
-        if "entryFormat" not in pinned:
+        if "secured" not in pinned:
             raise DirectoryError("the server is too old; use the psdb backup of its own version")
         for number, file in enumerate(pinned["files"]):
             if not manifests.is_data_path(file["path"]):

@@ -10,6 +10,7 @@ import pytest
 from support.sources import ROOT
 
 RELEASES = {
+    "0.10.0": "100108b5",
     "0.9.0": "c3b0a191",
     "0.8.0": "92bc80e3",
     "0.7.0": "2dc39a79",

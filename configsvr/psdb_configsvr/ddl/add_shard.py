@@ -25,7 +25,6 @@ from psdb_configsvr.shards.reachability import check_reachable
 from psdb_server.auth.client_login import LOGINS, client_host
 from psdb_server.peers.joining_settings import align_settings
 from psdb_shardsvr.core.shard_identity import is_of_cluster
-from psdb_wire import previous_release
 from psdb_wire.connectors import Peer, addresses, set_name
 
 _OLD_ADDRESS_SECONDS: Final = 3.0
@@ -46,7 +45,6 @@ async def add(
             # A removed shard keeps its identity for its last readers, and refuses other clusters.
             with suppress(MongoError):  # the next command reports a failure
                 await peer.command("admin", {"_shardsvrFinishDeparture": 1})
-            previous_release.check(await _ask(peer, host, {"buildInfo": 1}))
             await _record_move(cluster, peer, host, name)
         known = catalog.existing_shard(store, host, name)
         if name == catalog.CONFIG_SHARD:

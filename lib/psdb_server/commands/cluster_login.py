@@ -11,7 +11,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import CHECKS
 from psdb_server.dispatch.command import Reply, Request, bind
-from psdb_wire import previous_release, protocol
+from psdb_wire import protocol
 from psdb_wire.handshake import NONCE_BYTES, check_proofs, keys_of
 from psdb_wire.states import PeerKind
 
@@ -22,15 +22,14 @@ def greet_peer(request: Request) -> Document:
     """Handle a `hello` with `internalClient`, and return the fields for its reply."""
     connection, client = request.connection, request.args["internalClient"]
     fields: Document = {}
-    if protocol.FIELD in client:
+    # Every server sends a nonce. A tool or a test that only claims to be one states no protocol.
+    if protocol.FIELD in client or "clusterNonce" in request.args:
         protocol.check(client)
         fields |= protocol.STATEMENT
     claimed = client.get("clusterId")
     connection.cluster_id = claimed if type(claimed) is ObjectId else None
     process_id = client.get("processId")
     connection.process_id = process_id if type(process_id) is str else ""
-    if connection.cluster_id is not None:
-        fields |= previous_release.HELLO_FIELDS
     return fields | _challenge(request)
 
 

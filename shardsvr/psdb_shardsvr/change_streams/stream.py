@@ -19,7 +19,6 @@ from psdb_query.event_prefilter import Prefilter
 from psdb_query.stages.events.change_stream import ChangeStreamOptions
 from psdb_query.stages.model import Run
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.catalog.settings import CHANGE_STREAM_OPTIONS, Settings
 from psdb_shardsvr.change_streams import images
 from psdb_shardsvr.change_streams.events import Change, watches
@@ -223,8 +222,6 @@ class ChangeStreamSource:
         if not found:
             return
         self._resumed = None
-        if compatibility.version_of(self._streams.storage.engine) != compatibility.LATEST:
-            return  # version 0.1.0 also issued the tokens of events that a stream had filtered out
         if resume_tokens.parse({"_data": self._returned_up_to}).is_invalidate:
             return  # the stream may continue under the collection's new name
         wanted, run = self._wanted, Run(self._ports, self._env)

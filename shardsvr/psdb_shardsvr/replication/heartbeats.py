@@ -23,7 +23,6 @@ from psdb_shardsvr.replication.peer_view import PeerView, op_time
 from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_store.files.inventory import JOURNAL
 from psdb_store.log.segments import FORMAT, OLDEST_WRITTEN_FORMAT
-from psdb_wire import previous_release
 from psdb_wire.identity import Identity
 from psdb_world.background import BackgroundTasks
 
@@ -211,7 +210,6 @@ def describe(replica_set: ReplicaSetState) -> Document:
         "damaged": any(not path.startswith(JOURNAL) for path in engine.damage.errors),
         "findings": findings.documents(diagnosis.own_findings(replica_set)),
         "entryFormat": FORMAT,
-        **previous_release.HEARTBEAT_FIELDS,
         "time": replica_set.clock.now,
         "latestIncarnation": Int64(replica_set.latest_incarnation),
         "lineage": Int64(replica_set.lineage),

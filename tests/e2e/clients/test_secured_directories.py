@@ -21,7 +21,7 @@ from support.backup_kit import good
 from support.errors import code_of
 from support.forking import run_psdb
 from support.manual_cluster import SETS, ByHand
-from support.releases import RELEASES, checkout_of
+from support.releases import LATEST, RELEASES, checkout_of
 from support.replication_kit import Replicas, free_ports
 from support.servers import Launched, Server
 from support.waiting import wait_until
@@ -279,7 +279,7 @@ def test_the_restore_of_a_secured_directory_is_secured(data, tmp_path, source):
         else:
             server = Server.up(data, "--noauth" if source == "waived" else "--auth")
             if source == "released":
-                server.wrapper = checkout_of(RELEASES["0.9.0"], tmp_path)
+                server.wrapper = checkout_of(RELEASES[LATEST], tmp_path)
             uri = stack.enter_context(server).uri
             good(*backup, "--uri", uri if source == "waived" else uri.replace("//", "//ada:p@"))
     said = good("restore", backup[1], "--dbpath", str(tmp_path / "new"))

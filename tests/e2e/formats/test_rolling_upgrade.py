@@ -411,7 +411,7 @@ def test_a_rename_to_another_database_works_at_each_step(release, config_first, 
 @pytest.mark.long
 @pytest.mark.parametrize("version", [*RELEASES][:2])
 def test_a_shard_that_another_cluster_has_removed_is_added_unless_it_is_too_old(version, tmp_path):
-    """It keeps its identity for a cursor, and so refuses the `buildInfo` of the handshake."""
+    """It keeps its identity for a cursor, and so refuses every command but `hello`."""
     with ExitStack() as stack:
         release = checkout_of(RELEASES[version], tmp_path)
         _, hosts, (old, _) = start_cluster(stack, release, tmp_path)

@@ -5,8 +5,6 @@ Its servers cannot work with the new ones, which refuse them and name that upgra
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from contextlib import ExitStack
 from datetime import datetime
 from itertools import pairwise
@@ -15,7 +13,6 @@ import pytest
 from bson.raw_bson import RawBSONDocument
 from pymongo import MongoClient, WriteConcern
 
-import psdb
 from e2e.formats.deployments import (
     ask,
     is_primary,
@@ -24,7 +21,6 @@ from e2e.formats.deployments import (
     start_set,
     write_and_retry,
 )
-from psdb.embedded.lease import OpenError
 from psdb.tools import status
 from psdb_base.encoding.bson_codec import encode
 from psdb_wire.protocol import UPGRADE_PATH
@@ -44,7 +40,7 @@ def start_member(stack, release, path, set_name):
 
 
 def assert_refused(reply):
-    assert f"version {OLDER[0]}" in reply["errmsg"], reply
+    assert "a server of an older version" in reply["errmsg"], reply
     assert UPGRADE_PATH in reply["errmsg"]
 
 
@@ -239,17 +235,3 @@ def test_documents_that_a_release_stranded_are_recovered(tmp_path):
             assert list(db[name].find().sort("_id")) == documents
             db[name].create_index("k")
         assert not list(admin.cursor_command("checkMetadataConsistency"))
-
-
-@pytest.mark.long
-def test_a_directory_is_refused_while_a_program_of_an_old_release_has_it_open(tmp_path):
-    path = tmp_path / "data"
-    script = f"import psdb\nwith psdb.open({str(path)!r}): print(flush=True); input()"
-    command = [*checkout_of(RELEASES["0.5.0"], tmp_path), sys.executable, "-c", script]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
-        assert program.stdout.readline()
-        with pytest.raises(OpenError, match="an earlier release is serving"):
-            psdb.open(path)
-        program.communicate(b"\n")
-    with psdb.open(path) as client:
-        client.d.c.insert_one({})

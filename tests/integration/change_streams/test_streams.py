@@ -418,10 +418,7 @@ def test_a_large_event_is_split_and_resumed_within(db: Db) -> None:
 
 
 @pytest.mark.long
-def test_tokens_are_not_checked_until_the_compatibility_version_is_raised(
-    fresh_server: Any,
-) -> None:
-    """Version 0.1.0 gave clients the tokens of events that their streams had filtered out."""
+def test_tokens_are_checked_at_every_compatibility_version(fresh_server: Any) -> None:
     with MongoClient(fresh_server.uri) as own:
         with own.db.c.watch() as stream:
             own.db.c.insert_one({"_id": 1})
@@ -430,7 +427,7 @@ def test_tokens_are_not_checked_until_the_compatibility_version_is_raised(
         deletes = [{"$match": {"operationType": "delete"}}]
         assert code_of(lambda: own.db.c.watch(deletes, resume_after=token).next()) == 280
         own.admin.command("setFeatureCompatibilityVersion", "8.2", confirm=True)
-        assert own.db.c.watch(deletes, resume_after=token).next()["documentKey"] == {"_id": 1}
+        assert code_of(lambda: own.db.c.watch(deletes, resume_after=token).next()) == 280
 
 
 def test_a_full_batch_leaves_an_invalidated_stream_open(db: Db) -> None:

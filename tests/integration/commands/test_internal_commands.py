@@ -17,6 +17,12 @@ from psdb_wire import protocol
 from support.servers import RawClient, Server
 
 CLAIM = {"minWireVersion": 0, "maxWireVersion": 25}
+SERVER_HELLO = {
+    "hello": 1,
+    "internalClient": CLAIM | protocol.STATEMENT,
+    "clusterNonce": b"n" * 32,
+    "$db": "admin",
+}
 SAMPLES: dict[str, Any] = {
     "array": [],
     "binary": b"",
@@ -107,7 +113,7 @@ def test_without_a_key_file_a_claimed_identity_is_accepted(raw: RawClient) -> No
     assert raw.command({"_shardsvrOrphans": 1, "$db": "admin"})["ok"] == 1
 
 
-@pytest.mark.parametrize(("number", "code"), [(0, 188), ("2", 188), (1, None), (99, None)])
+@pytest.mark.parametrize(("number", "code"), [(1, 188), ("2", 188), (2, None), (99, None)])
 def test_a_server_refuses_a_protocol_that_is_too_old(
     raw: RawClient, number: int | str, code: int | None
 ) -> None:
@@ -116,6 +122,11 @@ def test_a_server_refuses_a_protocol_that_is_too_old(
     assert hello.get("code") == code
     assert hello.get(protocol.FIELD) == (None if code else protocol.CURRENT.number)
     assert raw.command({"_shardsvrOrphans": 1, "$db": "admin"}).get("code") == (code and 13)
+
+
+def test_a_server_refuses_a_peer_that_states_no_protocol(raw: RawClient) -> None:
+    assert raw.command(SERVER_HELLO | {"internalClient": CLAIM})["code"] == 188
+    assert raw.command({"_shardsvrOrphans": 1, "$db": "admin"})["code"] == 13
 
 
 def test_a_server_cannot_omit_the_grants_of_a_user(raw: RawClient) -> None:
@@ -129,8 +140,7 @@ def test_with_a_key_file_a_claimed_identity_is_rejected(raw_keyed: RawClient) ->
     assert hello["ok"] == 1
     assert "clusterNonce" not in hello
     assert raw_keyed.command({"_shardsvrOrphans": 1, "$db": "admin"})["code"] == 13
-    hello = {"hello": 1, "internalClient": CLAIM, "clusterNonce": b"n" * 32, "$db": "admin"}
-    assert len(raw_keyed.command(hello)["clusterNonce"]) == 32
+    assert len(raw_keyed.command(SERVER_HELLO)["clusterNonce"]) == 32
     assert raw_keyed.command({"_shardsvrOrphans": 1, "$db": "admin"})["code"] == 13
 
 
@@ -138,9 +148,7 @@ def test_with_a_key_file_a_claimed_identity_is_rejected(raw_keyed: RawClient) ->
 def test_a_peer_without_proof_of_the_key_is_rejected(raw_keyed: RawClient, proofs: Any) -> None:
     for greeted in (False, True):
         if greeted:
-            raw_keyed.command(
-                {"hello": 1, "internalClient": CLAIM, "clusterNonce": b"n" * 32, "$db": "admin"}
-            )
+            raw_keyed.command(SERVER_HELLO)
         reply = raw_keyed.command({"_psdbLogin": 1, "proofs": proofs, "$db": "admin"})
         assert reply["code"] == (18 if type(proofs) is list and proofs != [None] else 14)
         assert raw_keyed.command({"_shardsvrOrphans": 1, "$db": "admin"})["code"] == 13

@@ -20,10 +20,12 @@ OLD, NEW = b"the old key", b"the new key"
 class Acceptor:
     """The accepting side with its keys, as `psdb_server.commands.cluster_login` has it."""
 
-    def __init__(self, world: Any, keys: tuple[bytes, ...], *, version: str = "") -> None:
+    def __init__(
+        self, world: Any, keys: tuple[bytes, ...], *, statement: Any = protocol.STATEMENT
+    ) -> None:
         self.world = world
         self.keys = keys
-        self.version = version  # of a release that states no protocol
+        self.statement = statement
         self.nonces = b""
         self.heard: list[dict[str, Any]] = []
         self.proof = b""
@@ -34,13 +36,11 @@ class Acceptor:
         self.heard.append(body)
         reply = {"ok": 0.0, "code": 18, "errmsg": "Authentication failed."}
         if "hello" in body:
-            reply = {"ok": 1.0, "name": "acceptor", **({} if self.version else protocol.STATEMENT)}
+            reply = {"ok": 1.0, "name": "acceptor", **self.statement}
             if self.keys:
                 challenge = self.world.secrets(NONCE_BYTES)
                 self.nonces = bytes(body["clusterNonce"]) + challenge
                 reply["clusterNonce"] = Binary(challenge)
-        elif "buildInfo" in body:
-            reply = {"ok": 1.0, "psdb": {"version": self.version}}
         elif own := check_proofs(self.keys, self.nonces, body["proofs"]):
             reply = {"ok": 1.0, "proof": Binary(self.proof or own)}
         return build_op_msg(9, message.request_id, encode(reply))
@@ -112,19 +112,11 @@ def test_no_two_greetings_are_the_same(world: Any) -> None:
 
 
 @pytest.mark.parametrize("keys", [(), (OLD,)])
-@pytest.mark.parametrize("version", ["0.1.0", "0.8.0", "0.9.0", "0.10.0.dev0"])
-def test_a_server_that_states_no_protocol_is_asked_for_its_version(
-    world: Any, keys: tuple[bytes, ...], version: str
-) -> None:
-    acceptor = Acceptor(world, keys, version=version)
+def test_a_server_that_states_no_protocol_is_refused(world: Any, keys: tuple[bytes, ...]) -> None:
     greeting = member_handshake(replace(world, cluster_keys=keys))
-    if version in ("0.1.0", "0.8.0"):
-        with pytest.raises(MongoError, match=f"version {version} .* from 0.9.0. Stop") as refused:
-            greet(greeting, acceptor)
-        assert refused.value.code == 188
-    else:
-        assert greet(greeting, acceptor)["name"] == "acceptor"
-    assert "buildInfo" in acceptor.heard[-1]  # it needs the login
+    with pytest.raises(MongoError, match=r"older version .* from 0\.10\.0\. Stop") as refused:
+        greet(greeting, Acceptor(world, keys, statement={}))
+    assert refused.value.code == 188
 
 
 def test_a_client_sends_no_member_credentials(world: Any) -> None:

@@ -29,7 +29,6 @@ from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Handler, Reply, Request, bind
 from psdb_server.peers.messages import without_times
 from psdb_server.peers.shards import Shard
-from psdb_wire import previous_release
 
 _ATTEMPTS: Final = 5
 _RELEASE_SECONDS: Final = 2.0
@@ -61,8 +60,7 @@ async def begin(request: Request[Router]) -> Reply:
             if {CONFIG_SHARD, *(row["_id"] for row in rows if "engine" not in row)} == set(servers):
                 members = {name: pinned.pop(name) for name in servers}
                 secured = request.node.enforces_auth
-                reply = {"members": members, "secured": secured, "time": time}
-                return reply | previous_release.backup_fields(rows)
+                return {"members": members, "secured": secured, "time": time}
         finally:
             await _release(servers, pinned)
     raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, "the list of shards keeps changing")

@@ -81,7 +81,7 @@ async def open_stream(request: Request[Router]) -> Any:
     if (after := pipeline.wanted.after) is not None and after.is_event and not is_from_removed:
         if not after.is_invalidate:
             source.resumed, start["stage"] = after.data, _resending(after.data)
-            source.must_pass = await _checks_resumed_event(router, pipeline)
+            source.must_pass = not pipeline.passes and after.fragment is None
         elif not await _has_invalidation(ports.passthrough, pipeline, after.data, shards):
             source.resumed = after.data
     commands = {
@@ -156,19 +156,6 @@ async def _probe(passthrough: Passthrough, channel: Shard, command: Document) ->
 def _collection_of(command: Document) -> str:
     target = command["aggregate"]
     return target if type(target) is str else "$cmd.aggregate"
-
-
-async def _checks_resumed_event(router: Router, pipeline: EventPipeline) -> bool:
-    """Return whether the stream resumes after an event that its stages might filter out.
-
-    Version 0.1.0 also issued the tokens of such events, so the check needs the latest feature
-    compatibility version.
-    """
-    after = pipeline.wanted.after
-    if after is None or pipeline.passes or after.fragment is not None:
-        return False
-    name = "featureCompatibilityVersion"
-    return bool(await router.parameter(name) == router.parameters[name])
 
 
 def _preference(body: Document) -> Document:
