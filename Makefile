@@ -8,7 +8,6 @@ SERVER_STAMP := $(VENV)/.server-installed
 PIP_INSTALL = $(BIN)/python -m pip install --no-compile --quiet --disable-pip-version-check
 # More workers than a two-core machine has, because tests of servers spend much time waiting.
 WORKERS ?= 4
-SEED ?= 0
 # A worker that dies ends the run. Its replacement could wait forever for files that are finished.
 PYTEST_FLAGS = -q --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder --max-worker-restart 0
 PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
@@ -16,17 +15,17 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-dataframes test-release test-image test-windows coverage replay explore explore-operating explore-outages soak compat \
+.PHONY: help install run demo quick test test-smoke test-slice test-all test-lowest test-dataframes test-release test-image test-windows coverage replay explore explore-operating explore-outages soak compat \
   parity jstests tools lint format docs figures bench bench-scale dist lock platforms clean
 
 help:
 	@echo "make run          start PSDB and its dashboard on mongodb://127.0.0.1:27017"
 	@echo "make demo         tour a sharded cluster: elections, a new shard and a restart"
-	@echo "make quick        run ruff and the fast unit tests"
-	@echo "make test         run the tests, without the workloads"
-	@echo "make test-external run the tests that need a browser, mongosh or other projects' suites"
-	@echo "make test-slice   run the workloads and an eighth of the long tests, selected by SEED=N"
-	@echo "make test-all     run all tests with all seeds, examples and recorded cases"
+	@echo "make quick        run ruff and the unit tests of make test"
+	@echo "make test         run the tests, except the long and external ones"
+	@echo "make test-smoke   try PyMongo, Motor, mongosh, a browser and the data of every release"
+	@echo "make test-slice   run one slice of the long and external tests (SLICE=N)"
+	@echo "make test-all     run all tests at their full size, or those of a directory (ARGS=DIR)"
 	@echo "make test-lowest  run make quick and the fixtures' tests with the lowest allowed dependencies"
 	@echo "make test-dataframes  test Parquet and DataFrames with pandas, Polars and DuckDB"
 	@echo "make test-release compare answers with the latest release, and upgrade from each release"
@@ -84,21 +83,23 @@ quick: WORKERS = 2
 quick: install
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(PYTEST) --quick tests/unit $(ARGS)
+	$(PYTEST) --short tests/unit $(ARGS)
 
 # Each worker imports every test file, so a short run gains nothing from a fourth.
 test: WORKERS = 3
 test: install
 	$(PYTEST) --short --directory-times $(ARGS)
 
-test-external: install
-	$(PYTEST) --external only $(ARGS)
+SMOKE_TESTS = tests/e2e/formats/test_released_formats.py tests/e2e/dashboard/test_page.py \
+  $(addprefix tests/e2e/clients/test_,pymongo_session.py async_clients.py mongosh.py)
+test-smoke: install tools
+	$(PYTEST) $(SMOKE_TESTS) $(ARGS)
 
-test-slice: install
-	$(PYTEST) --long-slice $(SEED) $(ARGS)
+test-slice: install tools
+	$(PYTEST) --slice $(or $(SLICE),$(shell .ci/run which)) $(ARGS)
 
-test-all: lint tools
-	PSDB_WHOLE=1 $(PYTEST) --directory-times $(ARGS)
+test-all: install tools
+	PSDB_WHOLE=1 PSDB_SOAK=1 $(PYTEST) -m "" --directory-times $(ARGS)
 
 RELEASES = $(shell PYTHONPATH=tests $(BIN)/python -c "from support.releases import RELEASES; print(*[*RELEASES.values()][:2])")
 RELEASE = $(firstword $(RELEASES))
@@ -115,7 +116,7 @@ test-release: install
 # The lowest versions shadow the locked ones, also in the servers that the tests start.
 test-lowest: install .cache/lowest
 	PYTHONPATH=$(CURDIR)/.cache/lowest $(MAKE) quick
-	PYTHONPATH=$(CURDIR)/.cache/lowest $(PYTEST) --external omit -m "not long" tests/e2e/testing $(ARGS)
+	PYTHONPATH=$(CURDIR)/.cache/lowest $(PYTEST) -m "not external" tests/e2e/testing $(ARGS)
 
 .cache/lowest: pyproject.toml | install
 	rm -rf $@

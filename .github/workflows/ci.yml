@@ -19,14 +19,15 @@ concurrency:
 jobs:
   check:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 360
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.14"]
-        stages: [lint test lowest docs, external parity, workloads]
         include:
-          - {python: "3.15", stages: test}
+          # A change runs the slice of its commit. Nightly runs and releases run everything.
+          - python: "3.14"
+            command: .ci/run ${{ (github.event_name == 'schedule' || github.ref_type == 'tag') && 'all' || '' }}
+          - {python: "3.15", command: make test}
     steps:
       - uses: actions/checkout@v6
         with:
@@ -49,12 +50,11 @@ jobs:
         run: |
           git clone --quiet --filter=blob:none https://github.com/mongodb/specifications "$RUNNER_TEMP/specifications"
           git -C "$RUNNER_TEMP/specifications" checkout --quiet 92b3c0b9
-      - run: .ci/run ${{ matrix.stages }}
+      - run: ${{ matrix.command }}
         env:
           PYTHON: python${{ matrix.python }}
           PSDB_SPEC_TESTS: ${{ runner.temp }}/specifications/source
-          # Changes always get the same slice of the long tests. Nightly runs vary it.
-          SEED: ${{ github.event_name == 'schedule' && github.run_number || 0 }}
+          PSDB_EXPLORER_SHARE: ${{ github.event_name == 'schedule' && github.run_number || 0 }}
 
   macos:
     runs-on: macos-15
@@ -68,7 +68,7 @@ jobs:
         with:
           python-version: "3.14"
       - run: make dist install PYTHON=python3.14
-      - run: .venv/bin/python -m pytest -q --external omit -m "not long" tests/e2e/shell tests/e2e/testing
+      - run: .venv/bin/python -m pytest -q --short tests/e2e/shell tests/e2e/testing
       - run: make quick
 
   windows:

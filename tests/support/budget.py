@@ -1,4 +1,4 @@
-"""The time budgets of `make quick` and `make test`, as a pytest plugin.
+"""The time budget of `make test`, as a pytest plugin.
 
 Wall time depends on the machine and its load, so the budget counts CPU time, scaled by how long
 this process currently takes for a fixed loop. A slow or busy machine therefore gets a
@@ -14,11 +14,8 @@ import pytest
 
 from support.processes import descendants_cpu_seconds
 
-TEST_SECONDS_MAX = 2.0
-"""Tests over 0.25 s should be marked `slow`. The margin absorbs garbage collection pauses."""
-TOTAL_SECONDS_MAX = 90.0
-"""Two workers take 45 s for this, which leaves 15 s of the minute for startup and collection."""
-TEST_TOTAL_SECONDS_MAX = 320.0
+TEST_SECONDS_MAX = 5.0
+TOTAL_SECONDS_MAX = 320.0
 """The budget of `make test`, with its servers: three minutes of two cores, less the collection."""
 _REFERENCE_LOOP_SECONDS = 0.007
 _CALIBRATION_INTERVAL_SECONDS = 0.5
@@ -35,13 +32,10 @@ def slowdown() -> float:
 class Budget:
     """Measures each test where it runs, and reports overruns without failing the run.
 
-    A test that takes more than `each` seconds should have `marker`. Servers count for the total.
+    Servers count for the total.
     """
 
-    def __init__(
-        self, total: float = TOTAL_SECONDS_MAX, marker: str = "slow", each: float | None = None
-    ) -> None:
-        self._limits = total, marker, each
+    def __init__(self) -> None:
         self._servers = 0.0
         self._slowdown = 1.0
         self._next_calibration = 0.0
@@ -73,28 +67,21 @@ class Budget:
         self._servers += getattr(node, "workeroutput", {}).get(_PROPERTY, 0.0)
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        used, (total, marker, each) = sum(self._seconds.values()) + self._servers, self._limits
+        used, total = sum(self._seconds.values()) + self._servers, TOTAL_SECONDS_MAX
         terminalreporter.write_line(
             f"CPU budget: {used:.0f} of {total:.0f} s used, {self._servers:.0f} s by servers"
         )
-        for violation in violations(self._seconds, total - self._servers, marker, each):
+        for violation in violations(self._seconds, total - self._servers):
             terminalreporter.write_line(f"OVER BUDGET {violation}", yellow=True)
 
 
-def violations(
-    seconds: dict[str, float],
-    total: float = TOTAL_SECONDS_MAX,
-    marker: str = "slow",
-    each: float | None = None,
-) -> list[str]:
+def violations(seconds: dict[str, float], total: float = TOTAL_SECONDS_MAX) -> list[str]:
     """Describe each way in which the tests, given with their CPU times, exceed the budget."""
     found = [
-        f"{test} took {used:.1f} s: make it faster or mark it with pytest.mark.{marker}"
+        f"{test} took {used:.1f} s: make it faster or mark it with pytest.mark.long"
         for test, used in seconds.items()
-        if used > (each or TEST_SECONDS_MAX)
+        if used > TEST_SECONDS_MAX
     ]
     if sum(seconds.values()) > total:
-        found.append(
-            f"in total: mark the slowest tests (see --durations) with pytest.mark.{marker}"
-        )
+        found.append("in total: mark the slowest tests (see --durations) with pytest.mark.long")
     return found

@@ -1,21 +1,20 @@
 """Test sizes: `make test` runs a fixed sample of the repetitions, `make test-all` all of them.
 
-The sample has fewer seeds, examples and recorded cases, and omits tests marked `long`. It is the
-same in every run, so a new failure points to the change under test.
+The sample has fewer seeds, examples and recorded cases. It is the same in every run, so a new
+failure points to the change under test.
 """
 
 from __future__ import annotations
 
 import os
-import zlib
 from collections.abc import Iterable
 from typing import Any
 
 import pytest
 
 WHOLE = "PSDB_WHOLE" in os.environ
-SLICES = 8
-"""`--long-slice` divides the tests marked `long` into this many parts."""
+EXPLORER_SHARE = int(os.environ.get("PSDB_EXPLORER_SHARE", "0"))
+"""Selects the cases of the explorers that their tests run. The nightly workflow varies it."""
 _EXAMPLES_MIN = 20
 
 
@@ -49,8 +48,3 @@ def seeds(variable: str, quick: int, whole: int, first: int = 0) -> list[Any]:
     if variable in os.environ:
         quick = whole = int(os.environ[variable])
     return sample(range(first, first + whole), quick)
-
-
-def is_in_slice(test_id: str, seed: int) -> bool:
-    """Return whether a long test is in a seed's slice. `SLICES` consecutive seeds cover all."""
-    return zlib.crc32(test_id.encode()) % SLICES == seed % SLICES

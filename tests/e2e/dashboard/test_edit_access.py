@@ -41,6 +41,7 @@ def test_the_token_does_not_replace_allow_writes(dashboard: Dashboard) -> None:
     assert "--allowWrites" in dashboard.edit("stop", server="", opid=1)
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("route", [*ROUTES, *DOWNLOADS])
 def test_the_token_does_not_bypass_host_and_origin(dashboard: Dashboard, route: str) -> None:
     token = {"X-Edit-Token": dashboard.token}

@@ -52,6 +52,7 @@ def defined(path: Path) -> set[str]:
     return names
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("page", PAGES)
 def test_source_references_exist(page: str) -> None:
     places = re.findall(r"`([\w/.]+\.py)(?::([\w.]+))?`", PAGES[page])
@@ -66,6 +67,7 @@ def test_source_references_exist(page: str) -> None:
     assert page != "docs/internals/source-map.md" or len(places) > 10
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("page", PAGES)
 def test_directories_exist(page: str) -> None:
     for name in re.findall(r"`((?:[a-z_]+/)+)`", PAGES[page]):

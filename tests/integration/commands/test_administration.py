@@ -37,6 +37,7 @@ def ask(client: Client, command: Doc, database: str = "admin") -> Doc:
     return client.ask([(database, command)])[0]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(
     ("command", "field", "code"),
     [

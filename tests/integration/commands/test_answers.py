@@ -50,6 +50,7 @@ def kept(reply: dict[str, Any]) -> Any:
     return {name: reply[name] for name in NUMBERS if name in reply} or 0
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("name", SECTIONS)
 def test_session(name: str, target: tuple[str, in_process.Client]) -> None:
     role, client = target

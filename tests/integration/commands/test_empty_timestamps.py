@@ -60,6 +60,7 @@ CASES = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("place", ["db", "member_db", "sharded"])
 @pytest.mark.parametrize(("command", "bypass", "stays"), CASES)
 def test_empty_timestamps(

@@ -109,6 +109,7 @@ def placed() -> list[Any]:
     ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(("one", "place"), placed())
 def test_merge(one: Merge, place: str, request: pytest.FixtureRequest) -> None:
     db = request.getfixturevalue("member_db" if place == "member_db" else "db")

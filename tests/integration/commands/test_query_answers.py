@@ -72,6 +72,7 @@ def router() -> Iterator[in_process.Target]:
         yield target
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("name", SECTIONS)
 def test_replies_match_mongodb(name: str, request: pytest.FixtureRequest) -> None:
     client = request.getfixturevalue("router" if name.startswith("sharded") else "member").client(0)

@@ -75,6 +75,7 @@ MATCHES: list[tuple[Any, Any, bool]] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(("expected", "actual", "matches"), MATCHES)
 def test_matching(expected: Any, actual: Any, matches: bool) -> None:
     assert MATCHER.matches(expected, actual) == matches

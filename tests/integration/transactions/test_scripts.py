@@ -58,6 +58,7 @@ def fits(reply: dict[str, Any], expected: Any) -> bool:
     return not reply.get("writeErrors") and expected.items() <= reply.items()
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_script(name: str, port: int) -> None:
     db = f"txn_{list(SCRIPTS).index(name)}"

@@ -17,6 +17,7 @@ from sim.explorer.judge import Finding
 from sim.explorer.requests import KINDS, REQUESTS
 from sim.explorer.steps import Failure
 from sim.explorer.suites import SUITES, stale
+from support.slices import EXPLORER_SHARE
 
 SLICES = 64
 SCAN = "find-all/plain/migrate/main/main/stale/none/request-held/5"
@@ -109,8 +110,8 @@ def test_each_kind_of_request_during_a_migration(explorer):
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("suite", SUITES)
-def test_a_slice(explorer, pytestconfig, suite):
-    seed, number = divmod(pytestconfig.option.long_slice or 0, SLICES)
+def test_a_slice(explorer, suite):
+    seed, number = divmod(EXPLORER_SHARE, SLICES)
     check(explorer.explore(SUITES[suite](seed), Share(number, SLICES)))
 
 

@@ -1,6 +1,6 @@
 """The checkers detect each planted fault.
 
-`make test-slice` plants a sample that PSDB_PLANTED_SEED selects, and `make soak` plants all faults.
+CI plants a sample that PSDB_PLANTED_SEED selects, and `make soak` plants all faults.
 """
 
 from __future__ import annotations

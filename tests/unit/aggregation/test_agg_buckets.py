@@ -293,6 +293,7 @@ FACET = [
 CASES = BUCKET + AUTO + FACET
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", params(CASES))
 def test_case(one: Case) -> None:
     check(one)

@@ -539,6 +539,7 @@ CASES = (
 )  # fmt: skip
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", params(CASES))
 def test_case(one: Case) -> None:
     check(one)

@@ -742,6 +742,7 @@ DOCUMENTS = [
 CASES = LOOKUP + GRAPH + UNION + DOCUMENTS
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", params(CASES))
 def test_case(one: Case) -> None:
     check(one)

@@ -234,6 +234,7 @@ NEAREST = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", params(ERRORS + NEAREST))
 def test_case(one: Case) -> None:
     check(one)

@@ -1982,6 +1982,7 @@ CASES = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("batch", [1, 7])
 @pytest.mark.parametrize("one", params(CASES))
 def test_result_matches_mongodb(one: Case, batch: int) -> None:

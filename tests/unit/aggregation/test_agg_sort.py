@@ -211,6 +211,7 @@ FORM = [
 CASES = SORT + SLICES + FORM
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", params(CASES))
 def test_case(one: Case) -> None:
     check(one)

@@ -533,6 +533,7 @@ ORDER = [
 CASES: list[Case] = ORDER + MATCH + PROJECT + ADD + UNSET + REPLACE + UNWIND + REDACT
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", params(CASES))
 def test_case(one: Case) -> None:
     check(one)

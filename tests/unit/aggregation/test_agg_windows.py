@@ -742,6 +742,7 @@ FILL = [
 CASES = BOUNDS + ACCUMULATED + SERIES + STAGE + DENSIFY + FILL
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", params(CASES))
 def test_case(one: Case) -> None:
     check(one)

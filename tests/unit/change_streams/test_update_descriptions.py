@@ -17,6 +17,7 @@ FILE = Path(__file__).parent / "update_descriptions.jsonl"
 ROWS = [json.loads(line) for line in FILE.read_text(encoding="utf-8").splitlines()]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(
     ("document", "spec", "said"), ROWS, ids=[json.dumps(row[:2]) for row in ROWS]
 )

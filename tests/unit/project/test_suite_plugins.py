@@ -1,4 +1,4 @@
-"""The suite's own machinery: the CPU budget, the slices and the summary of skipped suites."""
+"""The suite's own machinery: the CPU budget and the summary of skipped suites."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ import pytest
 
 from support import budget
 from support.scratch import remove_abandoned
-from support.slices import SLICES, is_in_slice
 from support.summary import skipped_suites
 
 
@@ -18,12 +17,12 @@ def test_fast_tests_are_within_the_budget() -> None:
 
 
 def test_a_slow_test_is_named() -> None:
-    (violation,) = budget.violations({"fast": 0.1, "heavy": 3.0})
-    assert violation.startswith("heavy took 3.0 s")
+    (violation,) = budget.violations({"fast": 0.1, "heavy": 6.0})
+    assert violation.startswith("heavy took 6.0 s")
 
 
 def test_many_fast_tests_can_exceed_the_total() -> None:
-    (violation,) = budget.violations({str(number): 0.1 for number in range(1000)})
+    (violation,) = budget.violations({str(number): 1.0 for number in range(1000)})
     assert violation.startswith("in total")
 
 
@@ -37,11 +36,6 @@ def test_an_overrun_is_reported_and_the_run_passes(tmp_path, capsys, monkeypatch
         == 0
     )
     assert "OVER BUDGET" in capsys.readouterr().out
-
-
-def test_consecutive_seeds_run_every_long_test_once() -> None:
-    for number in range(100):
-        assert sum(is_in_slice(f"test_{number}", seed) for seed in range(7, 7 + SLICES)) == 1
 
 
 def test_only_external_suites_are_reported_as_skipped() -> None:

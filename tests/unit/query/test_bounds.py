@@ -131,6 +131,7 @@ CASES: list[tuple[Any, list[str], bool]] = [
 ]  # fmt: skip
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(("condition", "intervals", "exact"), CASES, ids=lambda v: str(v)[:40])
 def test_bounds_of_a_condition(condition: Any, intervals: list[str], exact: bool) -> None:
     found = bounds_of(condition)

@@ -245,16 +245,19 @@ QUANTILES: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(SUM + AVG)
 def test_sums(case: Case) -> None:
     check(case)
 
 
+@pytest.mark.sweep(step=5)
 @table(EXTREMES + DEVIATION)
 def test_extremes_and_deviations(case: Case) -> None:
     check(case)
 
 
+@pytest.mark.sweep(step=5)
 @table(QUANTILES)
 def test_quantiles(case: Case) -> None:
     check(case)

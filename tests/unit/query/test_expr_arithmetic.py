@@ -573,11 +573,13 @@ ROUND = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(ADD + SUBTRACT + MULTIPLY + DIVIDE + MOD)
 def test_basic(case: Case) -> None:
     check(case)
 
 
+@pytest.mark.sweep(step=5)
 @table(UNARY + BINARY + ROUND)
 def test_functions(case: Case) -> None:
     check(case)

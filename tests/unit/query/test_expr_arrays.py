@@ -391,6 +391,7 @@ BY_VALUE: list[Case] = [
 ]  # fmt: skip
 
 
+@pytest.mark.sweep(step=5)
 @table([*BY_POSITION, *LOOPS, *BY_VALUE])
 def test_cases(case: Case) -> None:
     check(case)

@@ -194,6 +194,7 @@ NUMBERS = {name: code for code, name in TYPE_CODES.items()}
 PAIRS = [(name, value, end) for name, rows in BY_TYPE.items() for value, end in rows]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("pair", PAIRS, ids=[f"{p[0]}-{n}" for n, p in enumerate(PAIRS)])
 def test_conversion(pair: tuple[str, Any, Any]) -> None:
     name, value, end = pair
@@ -386,6 +387,7 @@ TYPE_CASES: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table([*BINARY, *ARGUMENTS, *TYPE_CASES])
 def test_cases(case: Case) -> None:
     check(case)

@@ -316,6 +316,7 @@ TRUNC: list[Case] = [
 ]  # fmt: skip
 
 
+@pytest.mark.sweep(step=5)
 @table([*ADD, *DIFF, *TRUNC])
 def test_arithmetic(case: Case) -> None:
     check(case)

@@ -46,6 +46,7 @@ DAYS: list[tuple[Any, ...]] = [
 """The expected result of each operator in PARTS, in order."""
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("row", DAYS, ids=[row[0] for row in DAYS])
 @pytest.mark.parametrize("index", range(len(PARTS)), ids=PARTS)
 def test_part_of_a_day(row: tuple[Any, ...], index: int) -> None:
@@ -152,6 +153,7 @@ PART_CASES: list[Case] = [
 ]  # fmt: skip
 
 
+@pytest.mark.sweep(step=5)
 @table(PART_CASES)
 def test_parts(case: Case) -> None:
     check(case)
@@ -278,6 +280,7 @@ FROM_PARTS: list[Case] = [
 ]  # fmt: skip
 
 
+@pytest.mark.sweep(step=5)
 @table(FROM_PARTS)
 def test_from_parts(case: Case) -> None:
     check(case)

@@ -88,6 +88,7 @@ TO_STRING: list[Case] = [
 ]  # fmt: skip
 
 
+@pytest.mark.sweep(step=5)
 @table([case for case in TO_STRING if case[3] is not ...])
 def test_to_string(case: Case) -> None:
     check(case)
@@ -318,6 +319,7 @@ FROM_STRING: list[Case] = [
 ]  # fmt: skip
 
 
+@pytest.mark.sweep(step=5)
 @table(FROM_STRING)
 def test_from_string(case: Case) -> None:
     check(case)

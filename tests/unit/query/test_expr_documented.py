@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
@@ -1592,6 +1593,7 @@ CASES: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(CASES)
 def test_expression(case: Any) -> None:
     check(case)

@@ -336,11 +336,13 @@ BITS: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(TRUTH + BOOLEAN)
 def test_boolean(case: Case) -> None:
     check(case)
 
 
+@pytest.mark.sweep(step=5)
 @table(COND + SWITCH)
 def test_conditional(case: Case) -> None:
     check(case)
@@ -351,6 +353,7 @@ def test_comparison(case: Case) -> None:
     check(case)
 
 
+@pytest.mark.sweep(step=5)
 @table(BITS)
 def test_bitwise(case: Case) -> None:
     check(case)

@@ -284,6 +284,7 @@ CASES: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(CASES)
 def test_case(case: Case) -> None:
     check(case)

@@ -168,11 +168,13 @@ ERRORS: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(MATCH + FIND + FIND_ALL)
 def test_case(case: Case) -> None:
     check(case)
 
 
+@pytest.mark.sweep(step=5)
 @table(ERRORS)
 def test_error(case: Case) -> None:
     check(case)

@@ -317,6 +317,7 @@ MISC: list[Case] = [
 ]  # fmt: skip
 
 
+@pytest.mark.sweep(step=5)
 @table([*SETS, *OBJECTS, *MISC])
 def test_cases(case: Case) -> None:
     check(case)

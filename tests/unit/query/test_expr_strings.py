@@ -546,16 +546,19 @@ REPLACE: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(CONCAT + CASE + LENGTHS)
 def test_text(case: Case) -> None:
     check(case)
 
 
+@pytest.mark.sweep(step=5)
 @table(SUBSTR_BYTES + SUBSTR_CP + INDEX_OF)
 def test_positions(case: Case) -> None:
     check(case)
 
 
+@pytest.mark.sweep(step=5)
 @table(TRIM + SPLIT + REPLACE)
 def test_pieces(case: Case) -> None:
     check(case)

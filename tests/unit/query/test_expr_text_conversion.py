@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from bson.binary import Binary
 from bson.code import Code
 from bson.datetime_ms import DatetimeMS
@@ -581,6 +582,7 @@ CASES: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(CASES)
 def test_result_matches_mongodb(case: Case) -> None:
     check(case)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import Any
 
+import pytest
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
@@ -211,11 +212,13 @@ ATAN2: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(CASES + ATAN2)
 def test_case(case: Case) -> None:
     check(case)
 
 
+@pytest.mark.sweep(step=5)
 @table(COMMON)
 def test_behavior_common_to_all_operators(case: Case) -> None:
     check(case)

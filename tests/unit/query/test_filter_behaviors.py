@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from bson.binary import Binary
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
@@ -479,6 +480,7 @@ CASES: list[FilterCase] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(CASES)
 def test_filter(case: Any) -> None:
     check_filter(case)

@@ -153,12 +153,14 @@ def check_order(spec: Spec, row: str, maker: Any) -> None:
         assert fallback_keys.comparison_with(found, text)(other) == expected, (text, other)
 
 
+@pytest.mark.sweep(step=5)
 @needs_icu
 @pytest.mark.parametrize("case", ORDERS + ICU_ORDERS, ids=lambda case: f"{case[0]} {case[1]}"[:70])
 def test_order(case: tuple[Spec, str]) -> None:
     check_order(*case, lambda found: found.sort_key)
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("case", ORDERS, ids=lambda case: f"{case[0]} {case[1]}"[:70])
 def test_order_without_icu(case: tuple[Spec, str]) -> None:
     check_order(*case, fallback_keys.sort_keys)
@@ -305,6 +307,7 @@ ERRORS: list[tuple[Any, int, str | None]] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("case", ERRORS, ids=lambda case: str(case[0]))
 def test_refused(case: tuple[Any, int, str | None]) -> None:
     spec, code, message = case

@@ -341,6 +341,7 @@ COMPARISONS: list[tuple[str, Any, str]] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(COMPARISONS)
 def test_comparison(case: tuple[str, Any, str]) -> None:
     op, operand, expected = case

@@ -291,6 +291,7 @@ ERRORS: list[tuple[str, dict[str, Any], int, str | None]] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(ERRORS)
 def test_refused(case: tuple[str, dict[str, Any], int, str | None]) -> None:
     page, spec, code, message = case

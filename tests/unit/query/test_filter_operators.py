@@ -374,6 +374,7 @@ OPERATORS: list[tuple[str, dict[str, Any], str]] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(OPERATORS)
 def test_operator(case: tuple[str, dict[str, Any], str]) -> None:
     _, spec, expected = case

@@ -287,6 +287,7 @@ CASES: list[FilterCase] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(CASES)
 def test_paths(case: FilterCase) -> None:
     check_filter(case)
@@ -350,6 +351,7 @@ POSITIONS: list[tuple[dict[str, Any], dict[str, Any], str | None]] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("case", POSITIONS, ids=lambda case: str(case[1]))
 def test_position(case: tuple[dict[str, Any], dict[str, Any], str | None]) -> None:
     document, spec, expected = case

@@ -121,6 +121,7 @@ CASES: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("case", CASES, ids=lambda case: repr(case[0]) + case[1])
 def test_match(case: Case) -> None:
     pattern, options, text, expected = case

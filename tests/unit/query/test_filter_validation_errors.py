@@ -345,6 +345,7 @@ def details_of(spec: dict[str, Any], document: dict[str, Any]) -> Any:
     return found["details"]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("case", CASES, ids=lambda case: str(case[0])[:70])
 def test_query_validator(case: Case) -> None:
     spec, document, expected = case

@@ -124,6 +124,7 @@ ANALYSES = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(("definition", "source", "expected"), ANALYSES, ids=range(len(ANALYSES)))
 def test_analysis(definition: Doc, source: str, expected: str) -> None:
     assert terms(definition, source) == expected.split("|")

@@ -33,6 +33,7 @@ def test_every_offered_analyzer_and_stemmer_is_compared():
     assert RECORDED.keys() == analyzers._BUILT_IN.keys() | stemmers
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("analyzer", RECORDED)
 def test_the_recorded_answers_of_lucene(analyzer):
     assert_agrees(RECORDED[analyzer])

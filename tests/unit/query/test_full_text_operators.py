@@ -47,6 +47,7 @@ def polygon(*rings: list[list[float]]) -> Doc:
     return {"type": "Polygon", "coordinates": list(rings)}
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [

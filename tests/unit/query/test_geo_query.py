@@ -371,6 +371,7 @@ CASES: list[FilterCase] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(CASES)
 def test_geometry(case: FilterCase) -> None:
     check_filter(case)
@@ -564,6 +565,7 @@ ERRORS: list[tuple[str, Shape, int, str | None]] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(ERRORS)
 def test_refused(case: tuple[str, Shape, int, str | None]) -> None:
     page, spec, code, message = case

@@ -208,12 +208,14 @@ CASES: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(CASES)
 def test_keyword(case: Case) -> None:
     keyword, values, schema, expected = case
     agrees(keyword, find(values, {"$jsonSchema": {"properties": {"a": schema}}}), expected)
 
 
+@pytest.mark.sweep(step=5)
 @table(CASES)
 def test_negated_keyword(case: Case) -> None:
     keyword, values, schema, expected = case
@@ -318,6 +320,7 @@ ERRORS: list[tuple[dict[str, Any], int, str | None]] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("case", ERRORS, ids=lambda case: str(case[0])[:60])
 def test_refused(case: tuple[dict[str, Any], int, str | None]) -> None:
     schema, code, message = case

@@ -321,6 +321,7 @@ CASES: list[ProjectionCase] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @table(CASES)
 def test_projection(case: ProjectionCase) -> None:
     check_projection(case)

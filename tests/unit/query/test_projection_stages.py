@@ -238,6 +238,7 @@ def test_project(case: Case) -> None:
     agrees(page, outcome(compile_project, doc, spec), expected)
 
 
+@pytest.mark.sweep(step=5)
 @table(ADD)
 def test_add_fields(case: Case) -> None:
     page, doc, spec, expected = case

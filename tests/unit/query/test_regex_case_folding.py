@@ -62,6 +62,7 @@ MATCHED = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(("pattern", "options", "expected"), MATCHED)
 def test_matched_characters(pattern: str, options: str, expected: str) -> None:
     matches = run({"$regexFindAll": {"input": TEXT, "regex": pattern, "options": options}})

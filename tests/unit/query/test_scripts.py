@@ -291,11 +291,13 @@ def same(left: Any, right: Any) -> bool:
     return type(left) is type(right) and (left == right or order.key(left) == order.key(right))
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("value", SAME, ids=repr)
 def test_values_round_trip(engine: Scripts, value: Any) -> None:
     assert same(call(engine, "function(v) { return v; }", value), value)
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(("page", "source", "argument", "result"), CALLS)
 def test_calls(engine: Scripts, page: str, source: str, argument: Any, result: Any) -> None:
     assert same(call(engine, source, argument), result), page

@@ -470,6 +470,7 @@ POP_CASES: list[Case] = [
 CASES = PUSH_CASES + ADD_CASES + PULL_CASES + PULL_ALL_CASES + POP_CASES
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", CASES, ids=lambda one: one.id)
 def test_array_modifier(one: Case) -> None:
     check(one)

@@ -1730,6 +1730,7 @@ CASES: list[Case] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", CASES, ids=lambda one: one.id)
 def test_update(one: Any) -> None:
     check(one)

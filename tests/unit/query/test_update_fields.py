@@ -663,6 +663,7 @@ CASES = (SET_CASES + UNSET_CASES + INC_CASES + MUL_CASES + BOUND_CASES + RENAME_
          + DATE_CASES + BIT_CASES + INSERT_CASES)  # fmt: skip
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", CASES, ids=lambda one: one.id)
 def test_field_modifier(one: Case) -> None:
     check(one)

@@ -500,6 +500,7 @@ CONFLICT_CASES: list[Case] = [
 CASES = FIRST_CASES + ALL_CASES + FILTERED_CASES + CONFLICT_CASES
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", CASES, ids=lambda one: one.id)
 def test_positional(one: Case) -> None:
     check(one)

@@ -377,6 +377,7 @@ UPSERT_CASES: list[Case] = [
 CASES = REPLACE_CASES + PIPELINE_CASES + UPSERT_CASES
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("one", CASES, ids=lambda one: one.id)
 def test_form(one: Case) -> None:
     check(one)

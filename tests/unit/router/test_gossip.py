@@ -23,6 +23,7 @@ def gossiping(**options):
     return clock, gossip
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("flags", [0, CHECKSUM_PRESENT])
 @pytest.mark.parametrize("document", [{"a": 1}, LOOKALIKE])
 @pytest.mark.parametrize("in_body", [True, False])

@@ -68,6 +68,7 @@ async def paused(server, command, monkeypatch, is_routed=False):
     return task, resume
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("is_routed", [False, True])
 @pytest.mark.parametrize(
     ("copy", "change"),

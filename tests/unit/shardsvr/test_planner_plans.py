@@ -128,6 +128,7 @@ STAGES: list[tuple[Document, dict[str, Any], list[str]]] = [
 ]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(("query", "options", "stages"), STAGES, ids=lambda v: str(v)[:60])
 def test_the_plan_chosen(
     kit: Kit, query: Document, options: dict[str, Any], stages: list[str]

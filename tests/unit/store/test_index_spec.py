@@ -101,6 +101,7 @@ REFUSED: list[tuple[Document, int, str]] = [
 ]  # fmt: skip
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(("spec", "code", "words"), REFUSED)
 def test_refused(spec: Document, code: int, words: str) -> None:
     with pytest.raises(MongoError) as refused:

@@ -92,6 +92,7 @@ def test_parallel_array_errors_name_the_fields() -> None:
         index.keys_of({"a": {"b": [{"c": 1}]}, "x": {"y": [1]}})
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize(("pattern", "doc", "expected"), KEYS)
 def test_keys(pattern: Document, doc: Document, expected: Any) -> None:
     index = index_of(pattern)

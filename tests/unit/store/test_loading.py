@@ -61,6 +61,7 @@ def test_a_large_collection(kind, field):
     run(scenario, SimDisk(1))
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("kind", VALUES)
 @pytest.mark.parametrize("index", [None, {"k": 1}, {"k": 1, "z": -1}, {"$**": 1}])
 def test_inserts_that_are_applied_as_a_batch(kind, index):

@@ -1,4 +1,4 @@
-"""A rotating slice of the cases about procedures and clocks passes."""
+"""A share of the cases about procedures and clocks passes."""
 
 from __future__ import annotations
 
@@ -6,14 +6,15 @@ import pytest
 
 from sim.explorer.cases import Share
 from sim.explorer.operating.exploration import Explorer, parse_case, report
+from support.slices import EXPLORER_SHARE
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 
 @pytest.mark.parametrize(("suite", "slices"), [("procedures", 4), ("clocks", 7), ("restarts", 61)])
-def test_a_slice(pytestconfig, suite, slices):
+def test_a_slice(suite, slices):
     with Explorer() as explorer:
-        cases = list(explorer.cases(suite, Share(pytestconfig.option.long_slice or 0, slices)))
+        cases = list(explorer.cases(suite, Share(EXPLORER_SHARE, slices)))
         reports = [report(case, found) for case in cases if (found := explorer.findings(case))]
     assert cases
     assert not reports, "\n".join(reports)

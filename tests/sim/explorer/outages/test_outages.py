@@ -12,6 +12,7 @@ from sim.explorer.outages.exploration import SUITES, Explorer, groups_of, parse_
 from sim.explorer.outages.needs import needs_of
 from sim.explorer.outages.requests import SILENCE_SECONDS, Outage, outcomes
 from sim.explorer.requests import REQUESTS
+from support.slices import EXPLORER_SHARE
 from support.sources import ROOT
 
 SLICES = 16
@@ -79,8 +80,8 @@ def test_requests_without_a_config_primary(explorer):
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("suite", SUITES)
-def test_a_slice(explorer, pytestconfig, suite):
-    seed, number = divmod(pytestconfig.option.long_slice or 0, SLICES)
+def test_a_slice(explorer, suite):
+    seed, number = divmod(EXPLORER_SHARE, SLICES)
     check(explorer, groups_of(suite, seed, Share(number, SLICES)))
 
 

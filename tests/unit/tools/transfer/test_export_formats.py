@@ -83,6 +83,7 @@ def test_text_that_can_call_something_is_escaped(kind: str) -> None:
     assert [cell for cell in HARMLESS if cell in cells(True)] == ["-", "a=b", "'quoted'"]
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("value", VALUES)
 def test_compact_json_has_the_values_of_indented_json(value: Any) -> None:
     documents = [{"value": value, "nested": [{"value": value}], "none": None}]

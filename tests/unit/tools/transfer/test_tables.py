@@ -72,6 +72,7 @@ SAME = {
 }
 
 
+@pytest.mark.sweep(step=5)
 @pytest.mark.parametrize("file_name", ["table.csv", ""])
 @pytest.mark.parametrize("variant", SAME)
 def test_variants_give_the_same_documents(variant: str, file_name: str) -> None:
