@@ -16,7 +16,7 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: help install run demo quick test test-smoke test-slice test-all test-lowest test-dataframes test-release test-image test-windows coverage replay explore explore-operating explore-outages soak compat \
-  parity jstests tools lint format docs figures bench bench-scale dist lock platforms clean
+  parity jstests tools lint lint-source lint-rules format docs figures bench bench-scale dist lock platforms clean
 
 help:
 	@echo "make run          start PSDB and its dashboard on mongodb://127.0.0.1:27017"
@@ -161,11 +161,15 @@ format: install
 	$(BIN)/ruff check --fix-only .
 	$(BIN)/ruff format .
 
-lint: install
+lint: lint-source lint-rules
+
+lint-source: install
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports
 	$(BIN)/mypy
+
+lint-rules: install
 	$(BIN)/python -m pytest -q tests/lint
 
 figures: install

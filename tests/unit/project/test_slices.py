@@ -65,14 +65,19 @@ def run_ci(tmp_path):
 
 def test_the_runs_together_have_every_slice_and_every_check(run_ci):
     runs = [run_ci(str(number)) for number in range(1, SLICES + 1)]
-    targets = [{call[0] for call in calls} for calls in runs]
+    targets = [{word for call in calls for word in call} for calls in runs]
     every_run = {"install", "lint", "test", "test-smoke", "test-slice", "docs"}
     rotating = {"test-lowest", "test-dataframes", "parity"}
-    assert set.intersection(*targets) == every_run
-    assert set.union(*targets) == every_run | rotating
+    assert set.intersection(*targets) >= every_run
+    assert set.union(*targets) >= rotating
+    assert all(len(rotating & one) == 1 for one in targets)
     for number, calls in enumerate(runs, 1):
         assert ["test-slice", f"SLICE={number}"] in calls
-    assert {call[0] for call in run_ci("all")} >= {"lint", "test-all", "docs"} | rotating
+    assert {word for call in run_ci("all") for word in call} >= {
+        "lint",
+        "test-all",
+        "docs",
+    } | rotating
 
 
 @pytest.mark.skipif(not (ROOT / ".git").exists(), reason="not a Git checkout")
