@@ -13,18 +13,20 @@ from typing import Final
 
 from psdb.cli.messages import print_error
 from psdb.launch import data_directory
-from psdb.launch.first_user import VARIABLES
+from psdb.launch.first_user import VARIABLES, alias
 
 _MARKER: Final = "credentials.empty"
 
 
 def remove() -> bool:
     """Remove the variables from the environment if both are empty, and return whether they were."""
-    if any(os.environ.get(name) != "" for name in VARIABLES):
-        return False
-    for name in VARIABLES:
-        del os.environ[name]
-    return True
+    are_empty = False
+    for names in (VARIABLES, tuple(map(alias, VARIABLES))):
+        if all(os.environ.get(name) == "" for name in names):
+            are_empty = True
+            for name in names:
+                del os.environ[name]
+    return are_empty
 
 
 def check(dbpath: Path | None, *, are_empty: bool, has_auth: bool) -> None:

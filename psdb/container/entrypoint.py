@@ -22,7 +22,7 @@ from psdb.cli.messages import print_error
 from psdb.cli.options import build_parser, parse
 from psdb.cli.passwords import hide_passwords
 from psdb.cli.server_options import DEFAULT_PORTS
-from psdb.container import empty_credentials, health_settings, reaper, user
+from psdb.container import empty_credentials, existing_volume, health_settings, reaper, user
 from psdb.container.command_lines import DATA, as_psdb, with_program
 from psdb.container.initdb import check_complete, initialize
 from psdb.container.scripts import SUFFIXES
@@ -114,6 +114,8 @@ def _prepare_server(
     if not os.access(system.temporary_directory(), os.W_OK):  # a read-only root file system
         os.environ.setdefault("TMPDIR", str(getattr(options, "dbpath", DATA)))
     health_settings.record(None)
+    if dbpath is not None and "--noauth" not in arguments:
+        existing_volume.check(dbpath, os.environ)
     scripts = sorted(directory.iterdir()) if directory.is_dir() else []
     code = _initialize(arguments, options, root, scripts)
     if not code:

@@ -41,6 +41,7 @@ from psdb_world.real import RealDisk
 SECONDS_MAX: Final = 120.0
 """How long the temporary server may start or stop without showing progress."""
 INCOMPLETE: Final = "initialization.incomplete"
+_DATABASE: Final = "MONGO_INITDB_DATABASE"
 _READY: Final = "PSDB is ready: "
 _WAITING_FOR_CONNECTIONS: Final = 23016
 
@@ -70,6 +71,7 @@ def initialize(
     replica_set = None if root else flag_value(arguments, "--replSet")
     command = [sys.executable, "-P", "-m", "psdb", *_temporary_server(options, replica_set)]
     environment = first_user.without_variables(os.environ)
+    environment[_DATABASE] = first_user.value_of(os.environ, _DATABASE) or "test"
     marker = Path(options.dbpath).absolute() / INCOMPLETE
     marker.parent.mkdir(parents=True, exist_ok=True)
     replace_file(RealDisk(), str(marker), b"")
@@ -167,11 +169,11 @@ class _Watcher:
 def _populate(
     uri: str, root: tuple[str, str] | None, scripts: list[Path], environment: dict[str, str]
 ) -> None:
-    environment = dict(environment)
-    environment["MONGO_INITDB_DATABASE"] = environment.get("MONGO_INITDB_DATABASE") or "test"
+    variables = {_DATABASE: environment[_DATABASE]}
     if root is not None:
-        environment |= dict(zip(first_user.VARIABLES, root, strict=True))
+        variables |= zip(first_user.VARIABLES, root, strict=True)
         with MongoClient[dict[str, object]](uri) as client:
             client.admin.command(first_user.create_command(root))
     if scripts:
-        run_all(scripts, uri, environment)
+        aliases = {first_user.alias(name): value for name, value in variables.items()}
+        run_all(scripts, uri, {"CONNECTION_STRING": uri, **environment, **variables, **aliases})

@@ -18,6 +18,12 @@ _INHERITED: Final = frozenset(
     }
 )
 """The `PYTHON*` variables that servers inherit. Others (-O, -W) apply to the application only."""
+_NOT_INHERITED: Final = (
+    "COV_CORE_",
+    "COVERAGE_PROCESS_",
+    "MONGO_INITDB_ROOT_",
+    "MONGODB_INITDB_ROOT_",
+)
 
 
 def server_environment() -> dict[str, str]:
@@ -25,7 +31,7 @@ def server_environment() -> dict[str, str]:
     return {
         name: value
         for name, value in os.environ.items()
-        if not name.startswith(("COV_CORE_", "COVERAGE_PROCESS_", "MONGO_INITDB_ROOT_"))
+        if not name.startswith(_NOT_INHERITED)
         and (name in _INHERITED or not name.startswith("PYTHON"))
     }
 

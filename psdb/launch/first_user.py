@@ -1,8 +1,9 @@
 """Creation of a cluster's first administrator.
 
 The credentials come from `MONGO_INITDB_ROOT_USERNAME` and `MONGO_INITDB_ROOT_PASSWORD` (or from
-files named by their `_FILE` variants), as in MongoDB's container image. These variables imply
-`--auth`. Without them, `psdb up --auth` prompts for the credentials if there is no user.
+files named by their `_FILE` variants), as in MongoDB's container image. Its other images spell them
+`MONGODB_INITDB_*`, which is equivalent. These variables imply `--auth`. Without them,
+`psdb up --auth` prompts for the credentials if there is no user.
 """
 
 from __future__ import annotations
@@ -20,14 +21,16 @@ type AdminCommand = Callable[[Document], Awaitable[Document]]
 """Runs a command on the `admin` database."""
 
 VARIABLES: Final = ("MONGO_INITDB_ROOT_USERNAME", "MONGO_INITDB_ROOT_PASSWORD")
+PREFIX: Final = "MONGO_INITDB_"
+ALIAS_PREFIX: Final = "MONGODB_INITDB_"
 
 
 def from_environment(environment: Mapping[str, str]) -> tuple[str, str] | None:
     """Return the user name and password, or None if neither is set.
 
-    Raises ValueError if a value is missing, is given in both forms, or is in an unreadable file.
+    Raises ValueError if a value is missing, is given twice, or is in an unreadable file.
     """
-    name, password = (_value(environment, variable) for variable in VARIABLES)
+    name, password = (value_of(environment, variable) for variable in VARIABLES)
     if name is None and password is None:
         return None
     if not name or not password:
@@ -40,8 +43,27 @@ def without_variables(environment: Mapping[str, str]) -> dict[str, str]:
     return {
         name: value
         for name, value in environment.items()
-        if name.removesuffix("_FILE") not in VARIABLES
+        if name.removesuffix("_FILE").replace(ALIAS_PREFIX, PREFIX) not in VARIABLES
     }
+
+
+def alias(name: str) -> str:
+    """Return a variable's name in `mongodb-atlas-local` and `mongodb-community-server`."""
+    return name.replace(PREFIX, ALIAS_PREFIX)
+
+
+def has_only_alias(environment: Mapping[str, str]) -> bool:
+    """Return whether the password is given under its alias alone."""
+    password = VARIABLES[1]
+    return bool(_value(environment, alias(password))) and not _value(environment, password)
+
+
+def value_of(environment: Mapping[str, str], name: str) -> str | None:
+    """Return the value of a variable or its alias. Raises ValueError if they contradict."""
+    first, second = _value(environment, name), _value(environment, alias(name))
+    if first and second and first != second:
+        raise ValueError(f"{name} and {alias(name)} have different values; remove one of them")
+    return second if first is None else first or second or ""
 
 
 def _value(environment: Mapping[str, str], name: str) -> str | None:

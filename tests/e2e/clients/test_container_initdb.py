@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -246,3 +248,76 @@ def test_a_server_does_not_start_empty_beside_the_data_of_its_volume(tmp_path, m
         assert main(line, tmp_path / "none", lambda *_: None) == 2
         assert f"Add --dbpath {data} " in capsys.readouterr().err
         assert as_psdb([*line, "--dbpath", str(data)])[-1] == str(data)
+
+
+ALIASES = {"MONGODB_INITDB_ROOT_USERNAME": "root", "MONGODB_INITDB_ROOT_PASSWORD": "secret"}
+
+
+def set_variables(monkeypatch, variables):
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("in_files", [False, True])
+def test_the_variables_of_mongodbs_own_images_protect_a_volume(tmp_path, monkeypatch, in_files):
+    for name, value in ALIASES.items():
+        (tmp_path / name).write_text(f"{value}\n")
+        monkeypatch.setenv(*((f"{name}_FILE", str(tmp_path / name)) if in_files else (name, value)))
+    monkeypatch.setenv("MONGODB_INITDB_DATABASE", "shop")
+    (scripts := tmp_path / "data.initdb").mkdir()
+    insert = "db.getSiblingDB('$MONGODB_INITDB_DATABASE').c.insertOne({_id: '$MONGODB_INITDB_ROOT_USERNAME'})"  # noqa: E501
+    (scripts / "a.sh").write_text(
+        f'{sys.executable} -m psdb shell "$CONNECTION_STRING" --eval "{insert}"'
+    )
+    for _ in range(2):
+        with container(tmp_path / "data") as server, connect(server, **ROOT) as client:
+            assert_protected(server)
+            assert list(client.shop.c.find()) == [{"_id": "root"}]
+
+
+@pytest.mark.parametrize("suffix", ["ROOT_USERNAME", "ROOT_PASSWORD", "DATABASE"])
+def test_contradicting_variables_are_refused(tmp_path, monkeypatch, capsys, suffix):
+    set_variables(monkeypatch, ALIASES | {"MONGODB_INITDB_DATABASE": "a"})
+    monkeypatch.setenv(f"MONGO_INITDB_{suffix}", "other")
+    assert main(["mongod", "--dbpath", str(tmp_path / "data")], tmp_path, None) == 2
+    assert f"MONGODB_INITDB_{suffix} have different values" in capsys.readouterr().err
+    assert not list(tmp_path.glob("data/*"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("flags", [(), ("--replSet", "rs0")])
+def test_a_password_for_a_volume_without_users_is_refused(
+    tmp_path, monkeypatch, capsys, key, flags
+):
+    data, keyed = tmp_path / "data", [*flags, *(["--keyFile", key] if flags else [])]
+    with container(data, *flags) as server, connect(server) as client:
+        if flags:
+            client.admin.command("replSetInitiate")
+            wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
+        client.shop.c.insert_one({})
+    with monkeypatch.context() as patch:
+        set_variables(patch, ALIASES)
+        assert main(["mongod", "--dbpath", str(data), *keyed], tmp_path / "none", None) == 2
+    (command,) = re.findall(r"CONTAINER psdb (.*)", capsys.readouterr().err)
+    command = command.replace("NAME", "root").replace("passwordPrompt()", '"secret"')
+    with container(data, *flags, port=server.port) as server, connect(server) as client:
+        wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
+        shell = [sys.executable, "-m", "psdb", *shlex.split(command), "--port", str(server.port)]
+        subprocess.run(shell, check=True)
+    set_variables(monkeypatch, ALIASES)
+    with container(data, *keyed, port=server.port) as server, connect(server, **ROOT) as client:
+        wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
+        assert_protected(server)
+        assert client.shop.c.count_documents({}) == 1
+
+
+def test_the_health_check_has_its_name_of_the_atlas_image(tmp_path, server, monkeypatch):
+    (tmp_path / "psdb-healthcheck").symlink_to(health.__file__)
+    (tmp_path / "address").write_text(f"127.0.0.1:{server.port}")
+    monkeypatch.setenv("PATH", f"{tmp_path}{os.pathsep}{os.environ['PATH']}")
+    monkeypatch.setenv(health.VARIABLE, str(tmp_path / "address"))
+    runner = [Path(health.__file__).with_name("bin") / "runner", "healthcheck"]
+    assert subprocess.run(runner).returncode == 0
+    (tmp_path / "address").write_text("")  # during initialization
+    assert subprocess.run(runner).returncode == 1
