@@ -261,6 +261,8 @@ spec:
             - --configdb
             - config/psdb-config-0.psdb-config:27019,psdb-config-1.psdb-config:27019,psdb-config-2.psdb-config:27019
           ports: [{containerPort: 27017}, {containerPort: 27016}]
+          # The Services must drop a pod before it stops, or they send it new connections.
+          lifecycle: {preStop: {sleep: {seconds: 5}}}
           readinessProbe:
             exec: {command: ["psdb-healthcheck", "--ready", "127.0.0.1:27017"]}
             periodSeconds: 10

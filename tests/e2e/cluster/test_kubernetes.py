@@ -94,6 +94,9 @@ def test_a_rollout_outlasts_the_dns_cache_and_an_apply_meets_no_finished_job() -
     for one in manifests():
         if one["kind"] == "StatefulSet":
             assert one["spec"]["minReadySeconds"] > 30
+        if one["kind"] == "Deployment":
+            (router,) = one["spec"]["template"]["spec"]["containers"]
+            assert router["lifecycle"]["preStop"]["sleep"]["seconds"] >= 5
         if one["kind"] == "Job":
             assert one["spec"]["ttlSecondsAfterFinished"] <= 60
 
