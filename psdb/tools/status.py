@@ -103,8 +103,19 @@ def render(status: Document) -> str:
     if "balancer" in status:
         lines += ["", *_balancer_lines(status["balancer"])]
     if status.get("checked"):
-        lines += ["", f"{'Every' if status['writable'] else 'Not every'} set can commit a write."]
+        lines += ["", _verdict(status)]
     return "\n".join(lines)
+
+
+def _verdict(status: Document) -> str:
+    if not status["writable"]:
+        return "Not every set can commit a write."
+    if names := ", ".join(one["shard"] for one in status["sets"] if one.get("external")):
+        return (
+            f"The external shards have a primary, but no write was tried on them: {names}.\n"
+            "Every other set can commit a write."
+        )
+    return "Every set can commit a write."
 
 
 def _balancer_lines(balancer: Document) -> list[str]:

@@ -152,7 +152,10 @@ class StatusReport:
     async def _shard(self, shard: topology.ServerGroup) -> Document:
         draining = {"draining": True} if shard.draining else {}
         zones = {"zones": list(shard.zones)} if shard.zones else {}
-        return await self._group(shard, "shard") | {"shard": shard.name} | draining | zones
+        external = {"external": True} if shard.is_external else {}
+        return (
+            await self._group(shard, "shard") | {"shard": shard.name} | draining | zones | external
+        )
 
     async def _group(self, group: topology.ServerGroup, role: str) -> Document:
         address, name = group.addresses[0], group.set_name

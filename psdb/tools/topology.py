@@ -25,6 +25,7 @@ class ServerGroup(NamedTuple):
     addresses: list[str]
     draining: bool = False
     zones: tuple[str, ...] = ()
+    is_external: bool = False
 
 
 def is_router(hello: Document) -> bool:
@@ -52,7 +53,9 @@ def config_database(client: MongoClient[Document]) -> Database[Document]:
 def shards(client: MongoClient[Document]) -> list[ServerGroup]:
     return [
         _group(shard["_id"], shard["host"])._replace(
-            draining=bool(shard.get("draining")), zones=tuple(shard.get("tags", ()))
+            draining=bool(shard.get("draining")),
+            zones=tuple(shard.get("tags", ())),
+            is_external="engine" in shard,
         )
         for shard in config_database(client)["shards"].find().sort("_id")
     ]

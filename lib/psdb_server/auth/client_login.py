@@ -39,6 +39,16 @@ def unconfirmed(shard: Document) -> MongoError:
     )
 
 
+def exposed_password() -> MongoError:
+    """Return the error for a backup that would give any client a foreign shard's password."""
+    return MongoError(
+        Code.ILLEGAL_OPERATION,
+        "a backup would contain the password of an external shard, and this server admits clients "
+        "without a login. Enable authentication, or stop the deployment and run psdb backup with "
+        "--dbpath",
+    )
+
+
 def parse(host: str, secrets: Callable[[int], bytes]) -> tuple[str, Handshake]:
     """Split a host string into the engine's address and the handshake for its connections."""
     text, _, plain = host.removeprefix(PREFIX).partition("@")

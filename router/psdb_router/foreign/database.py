@@ -40,6 +40,7 @@ from psdb_world.ports import World
 
 _RENEW_SECONDS: Final = 0.2
 _BLOCKED_POLL_SECONDS: Final = 0.05
+_SESSION_SECONDS: Final = 30 * 60
 
 
 class ForeignChannel(StandaloneServer, ABC):
@@ -114,6 +115,7 @@ class ForeignDatabase(ForeignChannel):
         self._channel = channel
         self._cursor_mask = world.random.below(2**62)
         self._now = world.clock.monotonic
+        self._wall_ms = world.clock.now_ms
         self._begin_until = self._end_until = float("-inf")
         self._may_be_blocked = False
         self._ending_streams: set[int] = set()
@@ -191,8 +193,12 @@ class ForeignDatabase(ForeignChannel):
         A driver may send its retry to another router, so the config servers must remember the
         attempt. Their session records do that: the router writes a random number there, as a
         retryable write with the client's identifiers. A retry returns the first attempt's number.
+
+        A replica set detects its own retries, but not those of writes before the database's move.
+        Their records are on the config servers too, and matter until their sessions expire.
         """
-        if "txnNumber" not in body or self._engine["replicaSet"]:
+        is_set = self._engine["replicaSet"]
+        if "txnNumber" not in body or (is_set and not self._has_just_moved()):
             return
         attempt = Int64(self._random.below(2**62))
         claim = {
@@ -206,15 +212,24 @@ class ForeignDatabase(ForeignChannel):
             "stmtId": (body.get("stmtIds") or [body.get("stmtId", 0)])[0],
             "writeConcern": {"w": "majority"},
         }
-        reply = await self._config.from_primary("config", claim)
-        if error := reply.get("writeConcernError"):
-            raise MongoError(error["code"], error["errmsg"])
-        if reply["value"]["attempt"] != attempt:
-            raise MongoError(
-                Code.INCOMPLETE_TRANSACTION_HISTORY,
-                f"shard {self.shard} has no retryable writes: the first attempt at this "
-                "write may have taken effect",
-            )
+        lack = "no record of writes before the move" if is_set else "no retryable writes"
+        repeated = MongoError(
+            Code.INCOMPLETE_TRANSACTION_HISTORY,
+            f"shard {self.shard} has {lack}: the first attempt at this write may have taken effect",
+        )
+        try:
+            reply = await self._config.from_primary("config", claim)
+        except MongoError as error:
+            raise (repeated if error.code == repeated.code else error) from None
+        if error_document := reply.get("writeConcernError"):
+            raise MongoError(error_document["code"], error_document["errmsg"])
+        first = reply["value"]
+        if first["_id"] != self.shard or not (is_set or first["attempt"] == attempt):
+            raise repeated
+
+    def _has_just_moved(self) -> bool:
+        age_seconds = self._wall_ms() // 1000 - self.version["timestamp"].time
+        return bool(self.version["lastMod"] > 1 and age_seconds < _SESSION_SECONDS)
 
     # The lease
 

@@ -15,9 +15,12 @@ from pymongo import InsertOne, MongoClient
 from pymongo.errors import OperationFailure
 from pymongo.read_concern import ReadConcern
 
+import psdb
 from integration.sharding.writers import written
 from integration.sync.harness import snapshot
+from psdb.cli import main
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
+from psdb.tools import status
 from psdb_base.identifiers.addresses import split_address
 from support.errors import code_of
 from support.other_engines import other_engine
@@ -429,3 +432,68 @@ def test_a_move_back_survives_a_stall(engine, tmp_path):
                 server.process.send_signal(signal.SIGCONT)
             moving.result()
         assert client.stalled.c.count_documents({}) == 30_000
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["update", "findAndModify", "after a statement without effect"])
+def test_a_retry_after_a_move_to_the_engine_is_refused(mixed, name):
+    db, add = f"retried{len(name)}", {"$inc": {"n": 1}}
+    mixed.one.admin.command("enableSharding", db, primaryShard="shard0")
+    mixed.one[db].c.insert_one({"n": 0})
+    statements = [{"q": {"n": -1}, "u": add}] * (name != "update") + [{"q": {}, "u": add}]
+    command = {"update": "c", "updates": statements}
+    if name == "findAndModify":
+        command = {"findAndModify": "c", "update": add}
+    command |= {"lsid": {"id": Binary.from_uuid(uuid4())}}
+
+    def attempt(router, number):
+        with ExactClient(split_address(router)[1]) as client:
+            reply = decode(client.exchange(db, command | {"txnNumber": Int64(number)}))
+        return reply.get("writeErrors", [reply])[0].get("code"), mixed.one[db].c.find_one()["n"]
+
+    first, second = mixed.cluster.routers
+    assert attempt(first, 1) == (None, 1)
+    mixed.move(db, "far")
+    assert [attempt(first, 1), attempt(second, 1)] == [(217, 1)] * 2
+    assert attempt(second, 2) == (None, 2)
+    assert attempt(first, 2) == (None if mixed.is_set else 217, 2)
+    mixed.one.drop_database(db)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_set", [False, True])
+def test_the_status_checks_an_external_shard(is_set, tmp_path, capsys):
+    with Server.up(tmp_path) as server, MongoClient(server.uri) as client:
+        address = f"127.0.0.1:{server.port}"
+        with ReplicaSet(1) if is_set else Standalone() as far:
+            name = far.client().admin.command("hello").get("setName")
+            host = "/".join(filter(None, [name, far.members[0]]))
+            client.admin.command("addShard", host, name="far", foreign=True)
+            assert status.show([address], as_json=False, watch_seconds=None, check=True) == 0
+            assert "no write was tried on them: far." in capsys.readouterr().out
+        assert status.show([address], as_json=False, watch_seconds=None, check=True) == 1
+        said = capsys.readouterr().out
+        assert "far: this external shard accepts no writes" in said
+        assert said.endswith("Not every set can commit a write.\n")
+
+
+@pytest.mark.long
+def test_only_a_user_or_the_files_give_a_backup_with_a_shards_password(engine, tmp_path, capsys):
+    def backup(name, *source):
+        return main(["backup", str(tmp_path / name), *source])
+
+    with MongoClient(engine.partition("/")[2]) as direct:
+        direct.admin.command("createUser", "saved", pwd="hunter2", roles=["root"])
+    data = tmp_path / "data"
+    with Server.up(data) as server, MongoClient(server.uri) as client:
+        client.admin.command("addShard", engine, name="far", user="saved", pwd="hunter2")
+        client.admin.command("createUser", "ada", pwd="p", roles=["backup"])
+        assert backup("open", "--uri", server.uri) != 0
+        assert "--dbpath" in capsys.readouterr().err
+        assert not list((tmp_path / "open").rglob("*"))
+        assert code_of(client.admin.command, "_psdbBackupBegin", member="config") == 20
+    assert backup("stopped", "--dbpath", str(data)) == 0
+    with psdb.open(data):
+        assert backup("opened", "--dbpath", str(data)) == 0
+    with Server.up(data, "--auth") as server:
+        assert backup("secured", "--uri", server.uri.replace("//", "//ada:p@")) == 0

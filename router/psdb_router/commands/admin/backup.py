@@ -26,6 +26,7 @@ from psdb_router.commands.admin.maintenance import all_servers
 from psdb_router.commands.admin.settings import command_of
 from psdb_router.server import Router
 from psdb_server.arguments.fields import Field
+from psdb_server.auth.client_login import exposed_password
 from psdb_server.dispatch.command import Command, Handler, Reply, Request, bind
 from psdb_server.peers.messages import without_times
 from psdb_server.peers.shards import Shard
@@ -36,18 +37,31 @@ _RELEASE_SECONDS: Final = 2.0
 
 async def run_on_member(request: Request[Router]) -> Reply:
     """Run a backup command on the config server or shard that `member` names."""
-    name = request.args["member"]
-    routing = request.node.routing
-    channel = routing.config.channel if name == CONFIG_SHARD else await routing.shard(name)
     command = command_of(request)
-    del command["member"]
+    channel = await _member(request, command.pop("member"))
     return without_times(await channel.command("admin", command))
+
+
+async def _member(request: Request[Router], name: str) -> Shard:
+    routing = request.node.routing
+    return routing.config.channel if name == CONFIG_SHARD else await routing.shard(name)
+
+
+async def _begin_on_member(request: Request[Router]) -> Reply:
+    name = request.args["member"]
+    server = await _member(request, name)
+    pinned: dict[str, Document] = {}
+    try:
+        await _pin(request, name, server, pinned)
+        return pinned.pop(name)
+    finally:
+        await _release({name: server}, pinned)
 
 
 async def begin(request: Request[Router]) -> Reply:
     """Pin the files of one member, or those of all members as of one cluster time."""
     if "member" in request.args:
-        return await run_on_member(request)
+        return await _begin_on_member(request)
     for _ in range(_ATTEMPTS):
         servers = dict(await all_servers(request))
         pinned: dict[str, Document] = {}
@@ -78,6 +92,8 @@ async def _pin(
 ) -> None:
     reply = await server.command("admin", {"_psdbBackupBegin": request.target})
     pinned[name] = without_times(reply)
+    if reply.get("hasPassword") and not request.node.enforces_auth:
+        raise exposed_password()
 
 
 async def _cut(server: Shard, pinned: Document, time: object) -> None:

@@ -46,6 +46,7 @@ async def health(request: Request[Router]) -> Reply:
     current = router.routing.channels()
     sets = [result for one, result in zip(known, results, strict=True) if one in current]
     sets += await asyncio.gather(*(of_set(one) for one in current if one not in known))
+    own += await _of_external_shards(router)
     own += of_server(router, router.host)
     own += _differing_settings(router, settings)
     usual_ms = sorted(clocks.values())[len(clocks) // 2]  # this router's may be the wrong one
@@ -69,6 +70,32 @@ async def _refresh(router: Router) -> list[Finding]:
                 cause, remedy = "the cluster has no shard", "Start one, and add it with sh.addShard"
                 return [Finding(Kind.NO_SHARDS, router.host, cause, remedy, ERROR)]
     return []
+
+
+async def _of_external_shards(router: Router) -> list[Finding]:
+    """Report the external shards without a primary. No test write is made to another system."""
+    routing = router.routing
+
+    async def of_shard(name: str) -> list[Finding]:
+        remedy = "Start that server. If its address or login has changed, repeat addShard"
+        if name not in routing.engines:
+            reason, remedy = "a restored cluster may not use it", "Confirm it by repeating addShard"
+        else:
+            try:
+                async with asyncio.timeout(HELLO_SECONDS):
+                    hello = await routing.engines[name][1].command("admin", {"isMaster": 1})
+                if hello.get("ismaster"):
+                    return []
+                reason = "it is not a primary"
+            except TimeoutError:
+                reason = f"no primary has answered within {HELLO_SECONDS:g} s"
+            except MongoError as error:
+                reason = error.message
+        cause = f"this external shard accepts no writes: {reason}"
+        return [Finding(Kind.UNREACHABLE_SET, name, cause, remedy, ERROR)]
+
+    names = sorted({*routing.engines, *routing.foreign_databases.values()})
+    return [one for found in await asyncio.gather(*map(of_shard, names)) for one in found]
 
 
 async def _of_set(

@@ -55,12 +55,20 @@ async def read(request: Request[Member]) -> Reply:
 
 
 async def transfer_sessions(request: Request[Member]) -> Reply:
-    """Send the retryable-write records to other shards, which will receive the retries."""
-    member = request.node
+    """Send the retryable-write records to other shards, which will receive the retries.
+
+    Without a recipient, return each session's last statement instead. An external shard cannot
+    take the records, so the config server then refuses the retries.
+    """
+    member, hosts = request.node, request.args["toHosts"]
+    executed = []
     async for rows in session_parts(member.storage):
-        for host in request.args["toHosts"]:
+        for host in hosts:
             await member.peers.hand_over(host, {"_shardsvrTakeSessions": 1, "sessions": rows})
-    return {}
+        for row in () if hosts else rows:
+            last = max((run["last"] for run in row["statements"]), default=-1)
+            executed.append([row["lsid"], row["txnNumber"], last])
+    return {} if hosts else {"executed": executed}
 
 
 async def _take_sessions(migrations: Migrations, args: Document) -> None:

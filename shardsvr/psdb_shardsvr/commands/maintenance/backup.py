@@ -11,6 +11,7 @@ from bson.binary import Binary
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
+from psdb_server.auth.client_login import LOGINS, exposed_password
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.maintenance.backups import Backup
 from psdb_shardsvr.member import Member
@@ -24,6 +25,9 @@ async def begin(request: Request[Member]) -> Reply:
     """Pin the files. A member that heals takes no log, and so needs a new checkpoint."""
     member = request.node
     engine = member.engine
+    has_password = _has_password(member)
+    if has_password and not (member.enforces_auth or request.is_from_server):  # a router decides
+        raise exposed_password()
     if request.target != snapshot.WITH_LOG:
         await engine.checkpoint()
     pinned = await snapshot.pin(engine)
@@ -40,9 +44,17 @@ async def begin(request: Request[Member]) -> Reply:
         "manifest": Binary(line),
         "files": files,
         "secured": member.enforces_auth or secured_mark.exists(member.world.disk, engine.dbpath),
+        "hasPassword": has_password,
         "logEnd": Int64(engine.commit_index),
         "entryFormat": engine.raft_log.log_format(),
     }
+
+
+def _has_password(member: Member) -> bool:
+    """Return whether a member's files have the password of an external shard."""
+    logins = member.engine.collection("config", LOGINS)
+    records = () if logins is None else logins.scan(None, logins.count)
+    return any("pwd" in record.document()["login"] for record in records)
 
 
 async def cut(request: Request[Member]) -> Reply:
