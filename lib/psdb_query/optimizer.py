@@ -66,7 +66,7 @@ from psdb_query.stages.streaming.match import (
     make_match,
 )
 from psdb_query.stages.streaming.projection import ProjectionStage, ReplaceRootStage
-from psdb_query.stages.streaming.slicing import LimitStage, SkipStage
+from psdb_query.stages.streaming.slicing import LimitStage, SampleStage, SkipStage
 from psdb_query.stages.streaming.unwind import UnwindStage
 from psdb_query.stages.table import STAGES
 
@@ -593,6 +593,14 @@ def _push_slice_down(first: Stage, second: Stage, _context: StageContext) -> lis
     return [second, first] if first.one_to_one else None
 
 
+def _push_sample_down(
+    first: Stage, sample: SampleStage, context: StageContext
+) -> list[Stage] | None:
+    """As in MongoDB, what `first` computes then does not count toward the sample's memory."""
+    wraps_documents = sample.partial or sample.merging
+    return None if wraps_documents else _push_slice_down(first, sample, context)
+
+
 # $addFields
 
 
@@ -627,6 +635,7 @@ _RULES: Final[tuple[tuple[str, tuple[Any, Any], Rule], ...]] = (
     ("mergeLimits", (LimitStage, LimitStage), _merge_limits),
     ("mergeSkips", (SkipStage, SkipStage), _merge_skips),
     ("moveSlice", (Stage, (LimitStage, SkipStage)), _push_slice_down),
+    ("moveSlice", (Stage, SampleStage), _push_sample_down),
     ("mergeAdditions", (ProjectionStage, ProjectionStage), _merge_additions),
 )
 """The name, the stage classes and the function of each rule, in the order of their trial."""

@@ -24,7 +24,7 @@ QUERY_OPTIMIZATIONS: Final = {
     "limitBeforeSkip": "Moves a `$limit` ahead of a `$skip`",
     "mergeLimits": "Merges adjacent `$limit` stages",
     "mergeSkips": "Merges adjacent `$skip` stages",
-    "moveSlice": "Moves `$limit` and `$skip` ahead of a one-to-one stage",
+    "moveSlice": "Moves `$limit`, `$skip` and `$sample` ahead of a one-to-one stage",
     "mergeAdditions": "Merges adjacent `$addFields` stages that are independent",
     "pruneFields": "Lets scans, `$unwind`, `$lookup` and `mapReduce` drop the fields nothing reads",
     # Access rules, in `psdb_shardsvr.reads.access_rules`

@@ -61,8 +61,17 @@ def iso_instant(text: str, zone: Zone) -> int | None:
     if text[11:13] == "24":  # which Python accepts
         return None
     if time.tzinfo is None:
-        return zone.instant((time - _EPOCH) // _MILLISECOND)
-    return (time - _UTC_EPOCH) // _MILLISECOND if zone.is_utc else None
+        ms = zone.instant((time - _EPOCH) // _MILLISECOND)
+    elif zone.is_utc:
+        ms = (time - _UTC_EPOCH) // _MILLISECOND
+    else:
+        return None
+    return _truncated(ms, time.microsecond % 1000)
+
+
+def _truncated(ms: int, microseconds: int) -> int:
+    """Drop the microseconds after an instant. MongoDB rounds toward 1970, so up before it."""
+    return ms + 1 if ms < 0 and microseconds else ms
 
 
 class ParsedDate(Struct):
@@ -71,6 +80,7 @@ class ParsedDate(Struct):
     Attributes:
         text: The whole input, for error messages.
         millisecond: Negative where MongoDB's parser leaves it unset.
+        microsecond: The part of the fraction below `millisecond`.
         zone: The UTC offset or zone abbreviation in the string.
         errors: The parse errors.
         warnings: Further errors, which are reported after `errors`.
@@ -84,6 +94,7 @@ class ParsedDate(Struct):
     minute: int | None = None
     second: int | None = None
     millisecond: int | None = None
+    microsecond: int = 0
     zone: ParsedZone | None = None
     errors: list[ParseError] = field(default_factory=list)
     warnings: list[ParseError] = field(default_factory=list)
@@ -93,6 +104,11 @@ class ParsedDate(Struct):
 
     def set_time(self, hour: int, minute: int = 0, second: int = 0, millisecond: int = 0) -> None:
         self.hour, self.minute, self.second, self.millisecond = hour, minute, second, millisecond
+        self.microsecond = 0
+
+    def set_fraction(self, digits: str) -> None:
+        """Set the fraction of the second, of which MongoDB reads six digits."""
+        self.millisecond, self.microsecond = divmod(int(digits[:6].ljust(6, "0")), 1000)
 
     def check(self, position: int, char: str = "\0", *, has_date: bool) -> None:
         """Raise ConversionFailure (241) for parse errors and invalid or incomplete dates.
@@ -140,7 +156,7 @@ class ParsedDate(Struct):
                 Code.DURATION_OVERFLOW,
                 "Overflow casting from a lower-precision duration to a higher-precision duration",
             )
-        return ms
+        return _truncated(ms, self.microsecond)
 
     def local(self) -> int:
         """Return the parsed fields as a local time in milliseconds."""

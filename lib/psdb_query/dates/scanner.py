@@ -218,9 +218,8 @@ def _to_24_hour(text: str, hour: int) -> int:
 def _time(scan: _Scanner, text: str) -> None:
     if scan.begin_time():
         hour, minute, second, fraction = (_numbers(text) + ["0"] * 3)[:4]
-        scan.parsed.set_time(
-            _to_24_hour(text, int(hour)), int(minute), int(second), _millisecond(fraction)
-        )
+        scan.parsed.set_time(_to_24_hour(text, int(hour)), int(minute), int(second))
+        scan.parsed.set_fraction(fraction)
 
 
 def _packed_time(scan: _Scanner, text: str) -> None:
@@ -256,8 +255,8 @@ def _date_and_time(scan: _Scanner, text: str) -> None:
             parts = [text[:4], text[4:6], text[6:8], clock[:2], clock[2:4], clock[4:6]]
         year, month, day, hour, minute, second = map(int, parts[:6])
         scan.parsed.set_date(year, month, day)
-        fraction = parts[6] if "." in text else "0"
-        scan.parsed.set_time(hour, minute, second, _millisecond(fraction))
+        scan.parsed.set_time(hour, minute, second)
+        scan.parsed.set_fraction(parts[6] if "." in text else "0")
         if "." in text and (zone := re.search(r"\.[0-9]+([^0-9].*)", text)):
             scan.set_zone(zone[1])
 

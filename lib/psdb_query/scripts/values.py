@@ -43,7 +43,9 @@ def to_script(value: Any) -> Any:
         return value
     if kind is dict:
         value = keep_first(value)
-        if "$" in value or "__proto__" in value:
+        # Names that start with `$` or a digit sort before the colon. The first kind can be a tag or
+        # a DBRef, and `JSON.parse` would reorder the second.
+        if (value and min(value) < ":") or "__proto__" in value:
             return {"$": "m", "k": list(value), "v": [to_script(v) for v in value.values()]}
         return {name: to_script(field) for name, field in value.items()}
     if kind is list:

@@ -17,7 +17,7 @@ from psdb_query.context import Env
 from psdb_query.dependencies import META
 from psdb_query.sizes import check_results
 from psdb_query.sorting import Sorter, TopK, compile_sort
-from psdb_query.stages.meta import MetaBatch, envs
+from psdb_query.stages.meta import MetaBatch, cut, envs
 from psdb_query.stages.model import BATCH_DOCUMENTS, Run, Stage, StageContext, rechunk
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.spilling import Record, SortedRuns, memory_limit_error
@@ -123,7 +123,11 @@ class _SortBuffer:
         if self.size_bytes > self.run.sort_buffer_bytes:
             if self.size_bytes > EXPANDED_BYTES_MAX:  # one batch is huge
                 check_results(self.docs)
-            await self._spill()
+            if not self.run.allow_disk_use and self.limit is not None:  # only these must fit
+                self.docs = cut(docs := self._sorted(), 0, min(self.limit, len(docs)))
+                self.size_bytes = self._size_of(self.docs)
+            if self.size_bytes > self.run.sort_buffer_bytes:
+                await self._spill()
 
     def _add_meta(self, batch: Batch) -> None:
         if type(self.docs) is not MetaBatch:

@@ -56,6 +56,8 @@ class TextFields(Struct, frozen=True, dict=True):
         weights, parents, wildcard = self.weights, self._parents, self.weights.get(WILDCARD, 0)
         names = document if wildcard or prefix else filter(self.names.__contains__, document)
         for name in names:
+            if "." in name:  # no path leads to it, and MongoDB's wildcard skips it too
+                continue
             path, value = prefix + name, document[name]
             if (wildcard or path in weights or path in parents) and name != self.override:
                 has_indexed_children = bool(wildcard) or path in parents

@@ -28,6 +28,7 @@
   const isString = (value) => typeof value === "string";
   const hasOwn = Object.prototype.hasOwnProperty;
   const ints = new WeakMap();
+  const ordered = new WeakSet();
   // Adds a property that `Object.keys` and `for ... in` omit.
   const extend = (object, name, value) =>
     Object.defineProperty(object, name, { value, writable: true, configurable: true });
@@ -240,8 +241,9 @@
   DBRef.prototype.getCollection = DBRef.prototype.getRef = function () { return this.$ref; };
   DBRef.prototype.getId = function () { return this.$id; };
   DBRef.prototype.getDb = function () { return this.$db; };
-  DBRef.prototype.toString = function () {
-    return 'DBRef("' + this.$ref + '", ' + tojson(this.$id) + ")";
+  DBRef.prototype.toString = DBRef.prototype.tojson = function () {
+    const parts = [this.$ref, this.$id, ...(this.$db ? [this.$db] : [])];
+    return "DBRef(" + parts.map(oneLine).join(", ") + ")";
   };
 
   function DBPointer(collection, id) {
@@ -406,10 +408,11 @@
     d: (v) => Number(v.v),
     l: (v) => new NumberLong(v.v),
     m: (v) => {
-      const object = {};
+      const isReference = v.k[0] === "$ref" && v.k[1] === "$id" && isString(v.v[0]);
+      const object = isReference ? Object.create(DBRef.prototype) : {};
       v.k.forEach((name, at) => Object.defineProperty(object, name, {
         value: v.v[at], writable: true, enumerable: true, configurable: true }));
-      return reviveFields(object);
+      return reviveFields(inOrder(object, v.k));
     },
     n: (v) => new NumberDecimal(v.v),
     o: (v) => new ObjectId(v.v),
@@ -420,6 +423,19 @@
     u: () => undefined,
     x: (v) => v.v < 0 ? minKey : maxKey,
   };
+
+  // JavaScript lists the names that are integers first, but MongoDB keeps a document's order. Objects
+  // that are in JavaScript's order stay plain, so those that a script has built never change theirs.
+  function inOrder(object, names) {
+    if (Object.keys(object).every((name, at) => name === names[at])) return object;
+    const stored = new Set(names);
+    const proxy = new Proxy(object, {
+      ownKeys: () => [...names.filter((name) => hasOwn.call(object, name)),
+        ...Reflect.ownKeys(object).filter((name) => !stored.has(name))],
+    });
+    ordered.add(proxy);
+    return proxy;
+  }
 
   function revive(value) {
     if (value === null || typeof value !== "object") return value;
@@ -473,7 +489,7 @@
     if (special !== undefined) return special;
     const inner = ints.get(value);
     const names = Object.keys(value);
-    if (!names.includes("$") && !names.includes("__proto__")) {
+    if (!names.includes("$") && !names.includes("__proto__") && !ordered.has(value)) {
       const out = {};
       for (const key of names) out[key] = flatten(value[key], inner, key, depth + 1);
       return out;

@@ -177,7 +177,11 @@ def test_a_large_sample_is_uniform_and_decodes_only_itself(decoded):
     "spec",
     [
         [{"$match": {"s": {"$regex": "7$"}}}, {"$sample": {"size": 200}}],
-        [{"$set": {"t": {"$toUpper": "$s"}}}, {"$sample": {"size": 200}}],
+        [
+            {"$set": {"t": {"$toUpper": "$s"}}},
+            {"$match": {"t": {"$ne": ""}}},
+            {"$sample": {"size": 200}},
+        ],
         [{"$match": {"s": {"$regex": "77$"}}}, {"$group": {"_id": 1, "all": {"$push": "$$ROOT"}}}],
     ],
     ids=["filtered sample", "computed sample", "filtered push"],

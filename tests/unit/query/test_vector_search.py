@@ -149,6 +149,12 @@ def test_nested_vectors_are_filtered_and_combined_per_document() -> None:
     assert scores() == [(2, 0.875), (1, 0.5)]
 
 
+def test_the_number_of_candidates_is_optional() -> None:
+    contents = contents_of([{"v": [1, n, 0, 0]} for n in range(3)])
+    hits = search(contents, kit.nearest([1, 0, 0, 0], 2, exact=False))
+    assert [hit["_id"] for hit in hits] == [1, 2]
+
+
 def test_an_index_may_have_only_filter_fields() -> None:
     definition = {"fields": [{"type": "filter", "path": "f"}]}
     assert parse_definition("vectorSearch", definition).normalized == definition
@@ -180,7 +186,6 @@ def test_memory_follows_the_number_of_vectors() -> None:
         ({"filter": {"f": {"$in": []}}}, "nonempty"),
         ({"filter": {"$or": [{"f": 1}] * 1025}}, "more than 1024 conditions"),
         ({"numCandidates": 10}, "must be omitted"),
-        ({"exact": False}, '"numCandidates" is required'),
         ({"exact": False, "numCandidates": 9}, "less than or equal to numCandidates"),
         ({"exact": False, "numCandidates": 10_001}, "within bounds"),
         ({"query": {"text": "a"}}, "embedding service"),

@@ -24,10 +24,12 @@ from psdb_query.columnar.stages.model import (
     stream_of,
 )
 from psdb_query.context import Env, evaluate_each
-from psdb_query.stages.model import Run, Stage
+from psdb_query.stages.model import Run, Stage, close
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.streaming.match import FilterStage, PrefilterStage
 from psdb_query.stages.streaming.slicing import LimitStage, SampleStage, SkipStage
+
+_MEASURED_ROWS: Final = 3
 
 
 class Match(ColumnTransform[FilterStage]):
@@ -118,6 +120,27 @@ class Sample(ColumnStage[SampleStage]):
         return not (self.stage.merging or self.stage.sets_metadata)
 
     async def run(self, source: Batches, run: Run) -> Batches:
+        if (first := await anext(source, None)) is None:
+            return
+        select = self._select if self._fits(first, run) else self.fall_back
+        results = select(stream_of([first], source), run)
+        del first
+        try:
+            async for batch in results:
+                yield batch
+        finally:
+            await close(results)
+
+    def _fits(self, first: Column, run: Run) -> bool:
+        """Return whether the sample needs neither the spill nor the memory error of row code."""
+        if not run.allow_disk_use:
+            return False
+        if first.heap.is_stored:  # only references to the records are kept
+            return True
+        some = self.needs.documents(first.take(slice(0, _MEASURED_ROWS)))
+        return run.size_of(some) * self.stage.size <= run.sort_buffer_bytes * len(some)
+
+    async def _select(self, source: Batches, run: Run) -> Batches:
         generator = np.random.default_rng(int(run.ports.random() * 2**53))
         # Ordered fields come from the few records, and not from whole columns.
         needs = Needs(None if self.stage.partial else self.needs.paths, is_ordered=True)

@@ -138,11 +138,12 @@ def _query_vector(options: Options) -> Array:
 def _limit(options: Options) -> int:
     """Return `limit`. Every search is exact, so `numCandidates` is only validated."""
     limit = options.integer("limit", low=1, high=_EXACT_LIMIT_MAX)
-    if not options.boolean("exact", default=False):
+    is_exact = options.boolean("exact", default=False)
+    if options.has("numCandidates"):
+        if is_exact:
+            raise options.error("must be omitted when exact is true", "numCandidates")
         if options.integer("numCandidates", low=1, high=CANDIDATES_MAX) < limit:
             raise options.error("should be less than or equal to numCandidates", "limit")
-    elif options.has("numCandidates"):
-        raise options.error("must be omitted when exact is true", "numCandidates")
     return limit
 
 

@@ -12,7 +12,7 @@ from bson.int64 import Int64
 from psdb_base.documents import paths
 from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import MISSING, Document
-from psdb_base.errors import MongoError
+from psdb_base.errors import MongoError, is_interruption
 from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.accumulators.keys import key_of
 from psdb_query.context import Env
@@ -86,15 +86,16 @@ class GraphLookupStage(Stage):
             start = size = 0
             for end, (doc, env) in enumerate(zip(batch, envs(batch, run.env), strict=True), 1):
                 await run.ports.yield_point(1)
-                found, found_size = await graph.search(doc, env)
+                try:
+                    found, found_size = await graph.search(doc, env)
+                except MongoError as error:
+                    if result and not is_interruption(error):  # see `Transform.run`
+                        yield _with_metadata(result, batch, start)
+                    raise
                 result.append(set_at(doc, self.as_parts, found))
                 size += found_size
                 if size >= BATCH_BYTES or end == len(batch):
-                    yield (
-                        MetaBatch(result, batch.meta[start:end])
-                        if type(batch) is MetaBatch
-                        else result
-                    )
+                    yield _with_metadata(result, batch, start)
                     result, start, size = [], end, 0
 
     def modified(self) -> ModifiedPaths:
@@ -102,6 +103,13 @@ class GraphLookupStage(Stage):
 
     def serialize(self) -> Document:
         return {"$graphLookup": self.spec}
+
+
+def _with_metadata(result: Batch, batch: Batch, start: int) -> Batch:
+    """Give results the metadata of their input documents, which begin at `start` in `batch`."""
+    if type(batch) is not MetaBatch:
+        return result
+    return MetaBatch(result, batch.meta[start : start + len(result)])
 
 
 class _Graph:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import heapq
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
@@ -11,6 +10,8 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import paced
+from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.dependencies import RANDOM
 from psdb_query.describe import text_of
 from psdb_query.numeric import (
@@ -21,9 +22,13 @@ from psdb_query.numeric import (
     is_finite,
     is_number,
 )
+from psdb_query.sorting import compile_sort
 from psdb_query.stages.meta import MetaBatch, cut
-from psdb_query.stages.model import Run, Stage, StageContext, rechunk
+from psdb_query.stages.model import Run, Stage, StageContext, close
 from psdb_query.stages.ports import Batch
+from psdb_query.stages.sort import SortStage
+
+_BY_KEY: Final = compile_sort({"r": 1}, DEFAULT_CONTEXT)
 
 
 class LimitStage(Stage):
@@ -92,38 +97,36 @@ class SampleStage(Stage):
         return SampleStage(self.size, partial=True), merging
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        """Reservoir sampling: keep the documents with the smallest random keys."""
-        random, size = run.ports.random, self.size
-        kept: list[tuple[float, int, Document, dict[str, Any]]] = []
-        number = 0
-        any_meta = False
+        """Keep the documents with the smallest random keys, within the memory of a sort."""
+        keyed = self._keyed(source, run)
+        chosen = SortStage(_BY_KEY, self.size).run(keyed, run)
+        try:
+            async for rows in chosen:
+                yield self._output(rows)
+        finally:
+            await close(chosen)
+            await close(keyed)
+
+    async def _keyed(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+        """Yield `{r, d}` for each document, with its metadata in `m`."""
+        random = run.ports.random
         async for batch in source:
-            await run.ports.yield_point(len(batch))
-            metas = batch.meta if type(batch) is MetaBatch else None
-            any_meta = any_meta or metas is not None
-            for at, doc in enumerate(batch):
-                number += 1
-                drawn = random()
-                if self.merging:
-                    drawn, doc = doc["r"], doc["d"]
-                entry = (-drawn, number, doc, metas[at] if metas else {})
-                if len(kept) < size:
-                    heapq.heappush(kept, entry)
-                else:
-                    heapq.heappushpop(kept, entry)
-        kept.sort(reverse=True)
-        if self.partial:
-            kept = [(key, order, {"r": -key, "d": doc}, meta) for key, order, doc, meta in kept]
-        chosen: Batch = [entry[2] for entry in kept]
+            rows = [{**doc} if self.merging else {"r": random(), "d": doc} for doc in paced(batch)]
+            if type(batch) is MetaBatch:
+                for row, meta in zip(rows, batch.meta, strict=True):
+                    row["m"] = meta
+            yield rows
+
+    def _output(self, rows: Batch) -> Batch:
+        docs = [{"r": row["r"], "d": row["d"]} if self.partial else row["d"] for row in rows]
+        metas = [row.get("m", {}) for row in rows]
         if self.sets_metadata:
-            chosen = MetaBatch(
-                chosen,
-                [{**meta, "randVal": 1 + key, "sortKey": [1 + key]} for key, _, _, meta in kept],
-            )
-        elif any_meta:
-            chosen = MetaBatch(chosen, [entry[3] for entry in kept])
-        async for part in rechunk(chosen):
-            yield part
+            values = (1 - row["r"] for row in rows)
+            metas = [
+                {**meta, "randVal": value, "sortKey": [value]}
+                for meta, value in zip(metas, values, strict=True)
+            ]
+        return MetaBatch(docs, metas) if any(metas) else docs
 
     def serialize(self) -> Document:
         spec: Document = {"size": Int64(self.size)}
