@@ -47,7 +47,7 @@ from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.storage_findings import of_storage
-from psdb_shardsvr.maintenance import member_findings, profiler, status, ttl
+from psdb_shardsvr.maintenance import member_findings, out_leftovers, profiler, status, ttl
 from psdb_shardsvr.maintenance.accounting import account
 from psdb_shardsvr.maintenance.backups import Backups
 from psdb_shardsvr.maintenance.profiler import Profiler, ProfileWriter
@@ -516,6 +516,10 @@ class Member(Node):
 
     async def on_step_up(self) -> None:
         """Recover the primary's work before serving. A standalone does this at startup."""
+        await out_leftovers.drop(self.engine)
+        await self._resume_work()
+
+    async def _resume_work(self) -> None:
         await compatibility.ensure(self.engine)
         if self.proofs.needs_stored_key and self.replica_set and not self.identity.is_shard:
             await time_key.ensure(self.engine, self.catalog)
@@ -537,7 +541,7 @@ class Member(Node):
         """Discard what a standalone derived from the writes that a full disk has undone."""
         if not self.engine.state.memberships:
             self.on_step_down()
-            self.tasks.keep(self.on_step_up())
+            self.tasks.keep(self._resume_work())
 
     def _attach_engine(self, engine: Engine) -> None:
         if self.replica_set is None:

@@ -70,7 +70,7 @@ def generated_batches(options, topology):
         rounds = range(first, min(first + options.group, options.rounds))
         for name in [name for name in options.area or AREAS if name in AREAS]:
             area = AREAS[name]
-            if topology in area.topologies:
+            if topology in area.topologies and area.version in ("", options.mongodb_version):
                 numbers = range(1 if options.brief else area.share)
                 serials = [each * area.share + number for each in rounds for number in numbers]
                 for batch in _batches_by_definition(name, options.seed, topology, serials):

@@ -118,8 +118,8 @@ class World:
     async def merge_key(self, target: Any) -> MergeKey:
         return MergeKey(target.on or ("_id",))
 
-    async def merge(self, target: Any, key: Any, batch: Any, env: Any) -> None:
-        self.written.append((target, target.statements(batch, env, key)))
+    async def merge(self, target: Any, statements: Any, env: Any) -> None:
+        self.written.append((target, statements))
 
     def geo_key(self, database: str, collection: str, key: str | None) -> str:
         return key or "loc"

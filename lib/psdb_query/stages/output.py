@@ -2,58 +2,102 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
-from psdb_base.limits import WRITE_BATCH_COUNT_MAX
+from psdb_base.limits import DOCUMENT_BYTES_MAX, WRITE_BATCH_COUNT_MAX
 from psdb_base.mongodb_versions import LATEST
-from psdb_base.scheduling.pausing import paced
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import split_path
 from psdb_query.stages.foreign import output_namespace
 from psdb_query.stages.joins.lookup import compile_let
-from psdb_query.stages.model import EVERYTHING, Run, Stage, StageContext
-from psdb_query.stages.output_targets import MergeTarget, OutTarget
+from psdb_query.stages.model import BATCH_DOCUMENTS, EVERYTHING, Run, Stage, StageContext
+from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget, OutTarget
 from psdb_query.stages.ports import Batch, MergePorts
 from psdb_query.stages.specs import check_object, without_nulls
 from psdb_query.updates.update import compile_update
+
+_DECODED_BYTES: Final = 256 * 1024
+"""The BSON of a write batch that is decoded at a time."""
 
 
 async def merge_all(
     ports: MergePorts, target: MergeTarget, batches: AsyncIterator[Batch], env: Env
 ) -> None:
-    """Write all documents to the target.
+    """Write all documents to the target, one of MongoDB's write batches at a time.
 
-    After a write error, the documents that MongoDB would send in the same write batch are still
-    written. The first error is then raised.
+    A batch is written only when the next document exceeds it, or the input has ended. A pipeline
+    of up to one batch therefore never reads its own writes, and writes nothing if it fails.
     """
     key = await ports.merge_key(target)
     if Former.MERGE_NEEDS_KEY.applies(target.version):  # as with a sparse index
         key = replace(key, sparse=True)
-    failed: MongoError | None = None
-    count = 0
+    pending = _WriteBatch(ports, target, key, env)
     async for batch in batches:
-        whole = batch
-        if "_id" in key.fields:
-            whole = [
-                doc if "_id" in doc else {"_id": ports.new_object_id(), **doc} for doc in batch
-            ]
-        error = await ports.merge(target, key, whole, env)
-        failed = failed or error
-        count += len(batch)
-        if count >= WRITE_BATCH_COUNT_MAX:
-            if failed is not None:
-                break
-            count = 0
-    if failed is not None:
-        raise failed
+        await pending.add(batch)
+    await pending.write()
+
+
+class _WriteBatch:
+    """The documents that `$merge` has yet to write, with the values of their `let` variables.
+
+    They are held as BSON, because decoded values would take up to ten times the batch's limit.
+    """
+
+    def __init__(self, ports: MergePorts, target: MergeTarget, key: MergeKey, env: Env) -> None:
+        self._ports, self._target, self._key, self._env = ports, target, key, env
+        self._documents: deque[bytes] = deque()
+        self._variables: deque[bytes] = deque()
+        self._size_bytes = 0
+
+    @pausable
+    async def add(self, batch: Batch) -> None:
+        """Add documents, and write whenever they do not fit. Raises if one has no valid key."""
+        for doc in paced(batch, 8):
+            if "_id" not in doc and "_id" in self._key.fields:
+                doc = {"_id": self._ports.new_object_id(), **doc}
+            self._key.of(doc)
+            raw, values = bson_codec.encode(doc), self._target.variables(doc, self._env)
+            variables = bson_codec.encode(values) if values else b""
+            size = len(raw) + len(variables)
+            is_full = len(self._documents) == WRITE_BATCH_COUNT_MAX
+            if is_full or self._size_bytes + size > DOCUMENT_BYTES_MAX:
+                await self.write()
+            self._documents.append(raw)
+            self._variables.append(variables)
+            self._size_bytes += size
+
+    @pausable
+    async def write(self) -> None:
+        """Write every document, and then raise the first write error, as MongoDB does."""
+        failed: MongoError | None = None
+        while self._documents:
+            error = await self._ports.merge(self._target, self._take_statements(), self._env)
+            failed = failed or error
+        self._size_bytes = 0
+        if failed is not None:
+            raise failed
+
+    def _take_statements(self) -> list[MergeStatement]:
+        raws: list[bytes] = []
+        size = 0
+        while self._documents and len(raws) < BATCH_DOCUMENTS and size < _DECODED_BYTES:
+            raws.append(self._documents.popleft())
+            size += len(raws[-1]) + len(self._variables[len(raws) - 1])
+        statements = []
+        for doc in paced(bson_codec.decode_all(raws), 4):
+            values = bson_codec.decode(raw) if (raw := self._variables.popleft()) else {}
+            statements.append(self._target.statement(doc, values, self._env, self._key))
+        return statements
 
 
 class OutStage(Stage):

@@ -114,14 +114,16 @@ class MergeTarget(Struct, frozen=True):
     collation: Any = None
     version: Version = LATEST
 
-    def statements(self, batch: list[Document], env: Env, key: MergeKey) -> list[MergeStatement]:
-        """Return the statement for each document.
+    def variables(self, doc: Document, env: Env) -> Document:
+        """Evaluate `let` on an input document, except for `new`, which is that document."""
+        values = {name: expr.evaluate(doc, env) for name, expr in self.let.items() if name != "new"}
+        return {name: value for name, value in values.items() if value is not MISSING}
 
-        Raises the errors of `MergeKey.of`, in which case no document of the batch must be written.
-        """
-        return [self._statement(doc, key.of(doc), env) for doc in batch]
-
-    def _statement(self, doc: Document, query: Document, env: Env) -> MergeStatement:
+    def statement(
+        self, doc: Document, variables: Document, env: Env, key: MergeKey
+    ) -> MergeStatement:
+        """Return the statement for a document, given the result of `variables`."""
+        query = key.of(doc)
         if self.when_matched == "fail":
             return MergeStatement("insert", doc, query)
         uses_operators = self.when_matched in ("keepExisting", "merge")
@@ -138,9 +140,9 @@ class MergeTarget(Struct, frozen=True):
             update = {"$set": {n: v for n, v in doc.items() if n != "_id" or not found_by_id}}
         elif self.pipeline is not None:
             update = self.pipeline
-            values = {name: env[name] for name in self.outer}
-            values |= {name: expr.evaluate(doc, env) for name, expr in self.let.items()}
-            constants = {name: value for name, value in values.items() if value is not MISSING}
+            outer = {name: env[name] for name in self.outer if env[name] is not MISSING}
+            constants = {name: outer[name] for name in outer if name not in self.let}
+            constants |= {**variables, "new": doc}
         return MergeStatement(
             "update",
             doc,

@@ -17,7 +17,7 @@ from psdb_query.context import Env
 
 if TYPE_CHECKING:
     from psdb_query.search.model import SearchSource
-    from psdb_query.stages.output_targets import MergeKey, MergeTarget, OutTarget
+    from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget, OutTarget
 
 
 type Batch = list[Document]
@@ -61,9 +61,9 @@ class MergePorts(Protocol):
         ...
 
     async def merge(
-        self, target: MergeTarget, key: MergeKey, batch: Batch, env: Env
+        self, target: MergeTarget, statements: list[MergeStatement], env: Env
     ) -> MongoError | None:
-        """Execute `target.statements` for a batch and return the first write error, if any."""
+        """Execute the statements, and return the first write error, if any."""
         ...
 
     def new_object_id(self) -> ObjectId: ...

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
+from uuid import UUID
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_database_name, check_new_namespace
@@ -10,6 +12,7 @@ from psdb_server.arguments.fields import CHECKS
 
 OUT_PREFIX: Final = "tmp.agg_out."
 """The prefix of the temporary collection that `$out` fills and then renames to its target."""
+_OUT_NAME: Final = re.compile(re.escape(OUT_PREFIX) + r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 RENAME_SUFFIX: Final = ".renameCollection"
 """Ends the name of the temporary copy that a rename to another database fills."""
 BUCKETS: Final = "system.buckets."
@@ -63,3 +66,13 @@ def split_namespace(ns: str) -> tuple[str, str]:
         raise MongoError(Code.INVALID_NAMESPACE, f"Invalid namespace specified '{ns}'")
     check_database_name(db)
     return db, name
+
+
+def out_name(uuid: bytes) -> str:
+    """Return a name for the temporary collection of a `$out`, in MongoDB's form."""
+    return f"{OUT_PREFIX}{UUID(bytes=uuid)}"
+
+
+def is_out_name(name: str) -> bool:
+    """Return whether `out_name` gave a name. Others with its prefix must survive a restart."""
+    return _OUT_NAME.fullmatch(name) is not None

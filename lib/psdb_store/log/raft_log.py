@@ -205,7 +205,8 @@ class RaftLog:
         self._enter(term)
         # The members may have agreed on the format already in the log, so never downgrade.
         self._writer.entry_format = FORMAT if self._alone else format_after(self.log_format())
-        self._writer.advance_to_next_second()
+        if self._journal.end.index > 1:  # before that, no leader has served a client
+            self._writer.advance_to_next_second()
         index = self._writer.append_noop()
         self._note_term()
         return index

@@ -167,9 +167,9 @@ class RouterPorts:
     async def merge_key(self, target: Any) -> Any:
         return await self._output.merge_key(target)
 
-    async def merge(self, target: Any, key: Any, batch: Batch, env: Env) -> MongoError | None:
+    async def merge(self, target: Any, statements: Any, env: Env) -> MongoError | None:  # noqa: ARG002
         self.op.has_effect = True
-        return await self._output.merge(target, key, batch, env)
+        return await self._output.merge(target, statements)
 
 
 def _needs_shard(feature: str) -> MongoError:

@@ -13,7 +13,6 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.collation.spec import Collation
-from psdb_query.context import Env
 from psdb_query.stages.output import identifies, merge_update_error, no_unique_index
 from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget, OutTarget
 from psdb_query.stages.ports import Batch
@@ -24,7 +23,7 @@ from psdb_router.passthrough import Passthrough
 from psdb_router.write_block import check_writable
 from psdb_router.writes.sharded_writes import ShardedWriter, WriteBatch
 from psdb_router.writes.statements import Result, Write
-from psdb_server.arguments.namespaces import OUT_PREFIX
+from psdb_server.arguments.namespaces import out_name
 from psdb_server.arguments.out_target import check_unchanged, replacement_options
 from psdb_server.arguments.write_concerns import check_write_concern
 from psdb_server.auth.grants import Access, exempt_from_write_block
@@ -77,7 +76,7 @@ class PipelineOutput:
         db = target.database
         placement = await self._unsharded(target, create=True)
         primary = await self._routing.primary_target(db, create=True)
-        name = f"{OUT_PREFIX}{self._random.uuid().hex()}"
+        name = out_name(self._random.uuid())
         grants = self._passthrough.op.grants
         if grants is not None:
             grants.imply(db, name, Access.WRITE)
@@ -88,6 +87,7 @@ class PipelineOutput:
             create["writeConcern"] = self._passthrough.body["writeConcern"]
         try:
             await _run_step(primary, db, create)
+            created = await _listed(primary.channel, db, name)
             if before["indexes"]:
                 made = [spec["name"] for spec in await list_indexes(primary.channel, db, name)]
                 specs = [
@@ -104,6 +104,7 @@ class PipelineOutput:
                     await self._passthrough.op.yield_point(len(part))
             self._passthrough.op.check()
             await self._check_writable(primary, db)
+            _check_same(f"{db}.{name}", created, await _listed(primary.channel, db, name))
             await self._replace(primary, placement, f"{db}.{name}", target, before)
         except BaseException:
             await _run_step(primary, db, {"drop": name})
@@ -186,11 +187,10 @@ class PipelineOutput:
 
     @pausable
     async def merge(
-        self, target: MergeTarget, key: MergeKey, batch: Batch, env: Env
+        self, target: MergeTarget, statements: list[MergeStatement]
     ) -> MongoError | None:
-        """Apply `$merge` to a batch; return the first statement's error, if any."""
+        """Execute statements of `$merge`, and return the first one's error, if any."""
         failed: MongoError | None = None
-        statements = target.statements(batch, env, key)
         for at in range(0, len(statements), _BATCH_DOCUMENTS):
             part = statements[at : at + _BATCH_DOCUMENTS]
             error = await self._merge_part(target, part)
@@ -252,10 +252,26 @@ async def _run_step(shard: ShardTarget, db: str, command: Document) -> None:
     check_write_concern(await shard.channel.command(db, marked))
 
 
+def _check_same(ns: str, created: Document | None, filled: Document | None) -> None:
+    """Raise NamespaceNotFound (26) unless the temporary collection has survived.
+
+    A new primary drops it. Later inserts create it again, with another UUID and
+    only a part of the documents.
+    """
+    if created is None or created != filled:
+        reason = f"the temporary collection {ns} was dropped before $out had completed"
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, reason)
+
+
+async def _listed(shard: Shard, db: str, name: str) -> Document | None:
+    """Return the row of `listCollections` for a collection or view, if it exists."""
+    listed = await shard.command(db, {"listCollections": 1, "filter": {"name": name}})
+    return next(iter(listed["cursor"]["firstBatch"]), None)
+
+
 async def _options_of(shard: Shard, db: str, name: str) -> Document | None:
     """Return the options of a collection or view, or None if it does not exist."""
-    listed = await shard.command(db, {"listCollections": 1, "filter": {"name": name}})
-    return next((row["options"] for row in listed["cursor"]["firstBatch"]), None)
+    return None if (row := await _listed(shard, db, name)) is None else row["options"]
 
 
 async def _definition_of(shard: Shard, target: OutTarget) -> tuple[Document | None, Document]:

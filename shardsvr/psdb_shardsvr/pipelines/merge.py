@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base.documents.values import SCALAR_TYPES, Document
+from psdb_base.documents.values import SCALAR_TYPES
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import Pause, pausable
@@ -88,15 +88,14 @@ class MergeExecutor(Struct):
         self,
         op: Operation,
         target: MergeTarget,
-        key: MergeKey,
-        documents: list[Document],
+        statements: list[MergeStatement],
         env: Env,
         *,
         validates: bool,
     ) -> MongoError | None:
-        """Merge a batch into the target, and return the first error, if any."""
+        """Execute the statements, and return the first error, if any."""
         merge = _Merge(self, op, target, env, validates=validates)
-        statements, done = target.statements(documents, env, key), 0
+        done = 0
         failed: MongoError | None = None
         await merge.wait_for_prepared(statements)
         while done < len(statements):

@@ -1,7 +1,7 @@
 """Execution of `$out`.
 
 It fills a temporary collection and renames it over the target, so readers see either the old
-documents or the new ones.
+documents or the new ones. A new primary drops the temporary collections that a crash has left.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.stages.output_targets import OutTarget
 from psdb_query.stages.ports import Batch, EncodedBatch
-from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
+from psdb_server.arguments.namespaces import check_new_collection_name, out_name
 from psdb_server.arguments.out_target import check_unchanged, replacement_options
 from psdb_server.auth.grants import Access
 from psdb_shardsvr.catalog.access import CollectionAccess
@@ -66,7 +66,7 @@ class OutExecutor(Struct):
         old = self.collections.latest(op, target.database, target.collection)
         options = replacement_options(target, None if old is None else old.options)
         before = _definition_of(old)
-        name = f"{OUT_PREFIX}{self.random.uuid().hex()}"
+        name = out_name(self.random.uuid())
         self.catalog.check_database_case(target.database)
         try:
             made = await self.catalog.create(target.database, name, options)

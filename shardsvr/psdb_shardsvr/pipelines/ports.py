@@ -245,12 +245,12 @@ class Ports:
         """Return the key that `$merge` matches on; see `psdb_shardsvr.pipelines.merge`."""
         return self.runner.merges.merge_key(self.op, target, through_router=self.through_router)
 
-    async def merge(self, target: Any, key: Any, batch: Batch, env: Env) -> MongoError | None:
+    async def merge(self, target: Any, statements: Any, env: Env) -> MongoError | None:
         """Write a batch into a collection; see `psdb_shardsvr.pipelines.merge`."""
         self.op.verify_acquisition()
         self.op.has_effect = True
         return await self.runner.merges.merge(
-            self.op, target, key, batch, env, validates=self.validates
+            self.op, target, statements, env, validates=self.validates
         )
 
 

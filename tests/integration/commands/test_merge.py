@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -167,3 +168,57 @@ def test_merge_inserts_a_document_unchanged(db: Any, when_matched: str) -> None:
     db.c.insert_one({"_id": 0, "z": 1, "10": 1, "a": 2})
     db.c.aggregate([{"$merge": {"into": "t", "whenMatched": when_matched}}])
     assert list(db.t.find_one()) == ["_id", "z", "10", "a"]
+
+
+@pytest.fixture(params=["member", "router", "sharded"])
+def own(request: pytest.FixtureRequest) -> Any:
+    """A collection `c` of 300 documents, in each placement."""
+    db = request.getfixturevalue("member_db" if request.param == "member" else "db")
+    if request.param == "sharded":
+        db.client.admin.command("shardCollection", f"{db.name}.c", key={"_id": "hashed"})
+    db.c.create_index("pay")
+    db.c.insert_many({"_id": n, "boss": n - 1, "pay": n} for n in range(300))
+    return db.c
+
+
+def test_merge_does_not_read_its_own_writes(own: Any) -> None:
+    def merge(*stages: Doc) -> list[int]:
+        own.aggregate([*stages, {"$merge": "c"}], maxTimeMS=30_000)
+        return sorted(doc["pay"] for doc in own.find())
+
+    raised = {"$set": {"pay": {"$add": ["$pay", 5000]}}}
+    assert merge({"$match": {"pay": {"$lt": 20_000}}}, raised) == list(range(5000, 5300))
+    join = {"$lookup": {"from": "c", "localField": "boss", "foreignField": "_id", "as": "j"}}
+    bosses = [0, *range(5000, 5299)]
+    assert merge(join, {"$project": {"pay": {"$sum": "$j.pay"}}}) == bosses
+    assert merge({"$unset": "_id"}) == sorted(bosses * 2)
+
+
+@pytest.mark.parametrize(
+    "last",
+    [
+        [{"$set": {"pay": "FAILING"}}, {"$merge": "c"}],
+        [{"$merge": {"into": "c", "let": {"a": "FAILING"}, "whenMatched": [{"$unset": "pay"}]}}],
+    ],
+)
+def test_a_failing_merge_of_one_batch_writes_nothing(own: Any, last: list[Doc]) -> None:
+    failing = '{"$divide": [1, {"$subtract": ["$_id", 299]}]}'
+    stages = json.loads(json.dumps(last).replace('"FAILING"', failing))
+    assert code_of(own.aggregate, stages) == 2
+    assert sorted(doc["pay"] for doc in own.find()) == list(range(300))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("text_bytes", "failing", "written"),
+    [(0, 100_000, 0), (0, 100_001, 100_000), (1_000_000, 16, 0), (1_000_000, 39, 32)],
+)
+def test_merge_writes_a_batch_once_it_is_exceeded(
+    member_db: Any, text_bytes: int, failing: int, written: int
+) -> None:
+    """The counts are those of MongoDB 7.0."""
+    member_db.c.insert_one({"ids": list(range(failing + 1)), "text": "x" * text_bytes})
+    fields = {"_id": "$ids", "text": 1, "z": {"$divide": [1, {"$subtract": ["$ids", failing]}]}}
+    stages = [{"$unwind": "$ids"}, {"$project": fields}, {"$merge": "t"}]
+    assert code_of(member_db.c.aggregate, stages) == 2
+    assert member_db.t.count_documents({}) == written

@@ -14,6 +14,7 @@ from parity.generators import (
     pipelines,
     plans,
     queries,
+    self_writes,
     streams,
     transactions,
     values,
@@ -40,6 +41,7 @@ class Area:
         batch_size: The number of cases that share their collections.
         share: The number of batches in a round.
         recorded: The number of cases in the suite that ships with PSDB.
+        version: The only version of MongoDB that can judge it, if there is one.
     """
 
     collections: Callable
@@ -48,6 +50,7 @@ class Area:
     share: int
     recorded: int
     topologies: tuple[Topology, ...] = EVERYWHERE
+    version: str = ""
 
     @property
     def is_respelled(self):
@@ -63,6 +66,10 @@ AREAS = {
     "expressions": Area(pipelines.expression_collections, pipelines.expression, 150, 3, 1200),
     "pipelines": Area(pipelines.collections, pipelines.pipeline, 100, 5, 700),
     "output-stages": Area(pipelines.collections, pipelines.output, 20, 1, 40),
+    "self-writes": Area(self_writes.collections, self_writes.case, 12, 2, 0),
+    "large-self-writes": Area(
+        self_writes.large_collections, self_writes.case, 4, 1, 0, version="7.0"
+    ),
     "large-scans": Area(pipelines.large_collections, pipelines.large_scan, 30, 1, 0),
     "transactions": Area(transactions.collections, transactions.history, 30, 1, 90, REPLICATED),
     "change-streams": Area(streams.collections, streams.change_stream, 20, 1, 40, REPLICATED),

@@ -11,6 +11,7 @@ from bson.int64 import Int64
 
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import CHECK, pace
+from psdb_shardsvr.maintenance import out_leftovers
 from psdb_store.options import StoreOptions
 from psdb_wire.channel import LocalChannel
 from sim.deployment import SHARDS, Deployment
@@ -304,6 +305,57 @@ async def test_out_does_not_discard_a_change_to_a_target_on_another_shard(db):
     await change_during_out(db, {"collMod": "t", "validator": {"u": {"$ne": 1}}})
     await db.run({"aggregate": "c", "pipeline": [{"$out": "t"}], "cursor": {}})
     assert (await db.run({"count": "t"}))["n"] == 400
+
+
+async def start_out(db):
+    """Return the task of a `$out` of 4,000 documents, once it has written some of them."""
+    await db.run({"insert": "t", "documents": [{"_id": "old"}]})
+    await db.insert({"_id": n} for n in range(4000))
+    copying = await db.start({"aggregate": "c", "pipeline": [{"$out": "t"}], "cursor": {}})
+    while not any(c.count for c in temporary_collections(db)):
+        await asyncio.sleep(0.0001)
+    return copying
+
+
+def temporary_collections(db):
+    members = db.deployment.primaries
+    return [c for one in members for c in one.engine.collections("d") if "agg_out" in c.name]
+
+
+@racing(thresholds={})
+async def test_a_restart_drops_the_temporary_collection_of_out(db):
+    kept = ["tmp.agg_out.0123", "tmp.agg_out.undo.01234567-0123-0123-0123-0123456789ab"]
+    copying = await start_out(db)
+    db.deployment.entry.cut_power(keeps_cache=True)
+    await asyncio.gather(copying, return_exceptions=True)
+    await db.deployment.entry.start()
+    await asyncio.sleep(30)
+    assert temporary_collections(db) == []
+    for name in kept:
+        await db.run({"create": name})
+    db.deployment.entry.cut_power(keeps_cache=True)
+    await db.deployment.entry.start()
+    await asyncio.sleep(30)
+    assert sorted(c.name for c in temporary_collections(db)) == kept
+    assert (await db.run({"count": "t"}))["n"] == 1
+
+
+@racing(sharded=True, thresholds={})
+async def test_out_on_a_router_fails_if_its_temporary_collection_is_dropped(db):
+    await db.run({"enableSharding": "d", "primaryShard": SHARDS[0]}, "admin")
+    await db.run({"shardCollection": "d.c", "key": {"_id": "hashed"}}, "admin")
+    copying = await start_out(db)
+    await out_leftovers.drop(db.deployment.primaries[0].engine)
+    with pytest.raises(MongoError, match="was dropped"):
+        await copying
+    assert temporary_collections(db) == []
+    assert (await db.run({"count": "t"}))["n"] == 1
+
+
+@racing()
+async def test_the_cluster_time_of_a_new_set_is_not_ahead_of_its_clock(db):
+    reply = await db.run({"hello": 1})
+    assert reply["operationTime"].time <= int(reply["localTime"]) // 1000
 
 
 async def change_during_out(db, change):

@@ -87,7 +87,7 @@ def test_merge_on_other_fields_and_with_variables() -> None:
     }  # fmt: skip
     doc = {"a": 5, "b": {"c": 6}}
     (one,) = merged(spec, doc, let={"k": 9})
-    assert one.document is doc
+    assert one.document == doc
     assert one.query == {"a": 5, "b.c": 6}
     assert one.constants == {"k": 9, "x": 5, "top": 9, "new": doc}
     assert one.supplied
