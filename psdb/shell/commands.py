@@ -296,9 +296,10 @@ def help_(_session: Session, _text: str) -> Iterator[str]:
 
 
 def exit_(_session: Session, text: str) -> Iterator[str]:
-    """Leave the shell."""
-    _refuse_argument(text, "for an exit code, write quit(1)")
-    raise Exit
+    """Leave the shell, with an optional exit code."""
+    if text and not (text.isdecimal() and int(text) < 256):
+        raise UsageError("expected an exit code from 0 to 255")
+    raise Exit(int(text) if text else None)
 
 
 COMMANDS: Final[dict[str, Command]] = {

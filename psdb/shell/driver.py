@@ -41,8 +41,7 @@ _ONLY_IN_MONGOSH: Final = re.compile(
     r"(?<=[?&])(?:autoSelectFamily\w*|bsonRegExp|checkKeys|enableUtf8Validation"
     r"|family|forceServerObjectId|ignoreUndefined|j|keepAliveInitialDelay|monitorCommands|noDelay"
     r"|promote\w+|proxy\w+|raw|serializeFunctions|useBigInt64|useNewUrlParser|useUnifiedTopology"
-    r"|dbName|minHeartbeatFrequencyMS|rejectUnauthorized|servername|wtimeout)="
-    r"|(?<=[?&])(?:maxIdleTimeMS|waitQueueTimeoutMS)=0(?=&|$)",
+    r"|dbName|minHeartbeatFrequencyMS|rejectUnauthorized|servername|wtimeout)=",
     re.IGNORECASE,
 )
 """The scheme and the options that only Node's driver has. Other faults of an address fail there."""

@@ -60,6 +60,10 @@ class Engine:
         """
         self._request({"program": program._asdict(), "display": display, "showsEach": shows_each})
 
+    def run_timers(self) -> float | None:
+        """Run the timers that are due, and return the seconds until the next one, if any."""
+        return self._request({"timers": True}) if self._worker else None
+
     def names(self, receiver: str) -> list[str]:
         """Return the properties of an object; see `api/completion.js`."""
         return list(self._request({"receiver": receiver}))

@@ -12,7 +12,7 @@ rejection. A test for a feature is announced to `api/refusals.js`, so that it se
     a.constructor              __shell.constructorOf(a.constructor)
     eval(text)                 eval(__shell.instrumented(text))
 
-`sleeps.py` adds the edits of functions that sleep. Lines keep their numbers. Each edit is marked by
+`sleeps.py` adds the edits that `sleep` needs. Lines keep their numbers. Each edit is marked by
 comments, by which `api/async_functions.js` undoes it in the text of a function.
 """
 
@@ -44,9 +44,10 @@ class _Edit(NamedTuple):
     rank: int = 0
 
 
-def instrument(code: str) -> str:
+def instrument(code: str, *, is_top_level: bool = False) -> str:
     """Return a valid statement with the edits."""
-    waits = [_Edit(at, text, rank=rank) for at, text, rank in sleeps.insertions(code)]
+    insertions = sleeps.insertions(code, is_top_level=is_top_level)
+    waits = [_Edit(at, text, rank=rank) for at, text, rank in insertions]
     needs_edits = waits or _KEYWORD.search(code)
     if not needs_edits and not any(one[1] for one in _STRING_OR_TEST.finditer(code)):
         return code

@@ -12,7 +12,7 @@ import os
 import select
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from psdb.shell.script import Decoder, Program, UnfinishedError, translate
@@ -25,10 +25,12 @@ _PAUSE_SECONDS: Final = 0.05
 _READ_BYTES: Final = 1024 * 1024
 
 
-def read_programs() -> Iterator[Program]:
+def read_programs(run_timers: Callable[[], float | None]) -> Iterator[Program]:
     """Yield the programs of the standard input. Raises ScriptError at the first invalid one."""
     decoder, text, line, is_open = Decoder(_NAME), "", 1, True
     while is_open:
+        while (seconds := run_timers()) is not None and _pauses(min(seconds, _PAUSE_SECONDS)):
+            pass
         data, is_open = _read_until_pause()
         text += decoder.decode(data, is_final=not is_open)
         if is_open and not text.rstrip(" \t").endswith("\n"):
@@ -48,18 +50,18 @@ def _read_until_pause() -> tuple[bytes, bool]:
     chunks = []
     while chunk := os.read(sys.stdin.fileno(), _READ_BYTES):
         chunks.append(chunk)
-        if _pauses():
+        if _pauses(_PAUSE_SECONDS):
             break
     return b"".join(chunks), bool(chunk)
 
 
-def _pauses() -> bool:
+def _pauses(seconds: float) -> bool:
     if sys.platform == "win32":  # `select` accepts only sockets there
         handle = _winapi.GetStdHandle(_winapi.STD_INPUT_HANDLE)
         try:
             if not _winapi.PeekNamedPipe(handle)[0]:
-                time.sleep(_PAUSE_SECONDS)
+                time.sleep(seconds)
             return not _winapi.PeekNamedPipe(handle)[0]
         except OSError:  # a file, or a closed pipe
             return False
-    return not select.select([sys.stdin], [], [], _PAUSE_SECONDS)[0]
+    return not select.select([sys.stdin], [], [], seconds)[0]

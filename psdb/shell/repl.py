@@ -15,7 +15,7 @@ from psdb.cli.messages import print_line
 from psdb.shell import pipe, script
 from psdb.shell.commands import Exit, Session
 from psdb.shell.connection import Connection
-from psdb.shell.engine import Engine, EngineLostError
+from psdb.shell.engine import Display, Engine, EngineLostError
 from psdb.shell.host import Host
 from psdb.shell.script import ScriptError
 from psdb.tools.connecting import arguments
@@ -56,13 +56,16 @@ def _connect(options: argparse.Namespace) -> Connection:
 def _run_input(options: argparse.Namespace, session: Session, engine: Engine) -> None:
     snippets = [script.translate("--eval", text) for text in options.eval]
     files = [script.read_file(name) for name in options.file]
-    for program in (*snippets, *files):
-        is_shown = bool(snippets) and program is snippets[-1]
-        engine.run(program, (options.json or "mongosh") if is_shown else "none", shows_each=False)
-    if (snippets or files) and not options.shell:
+    programs = [*snippets, *files]
+    is_piped = (options.shell or not programs) and not sys.stdin.isatty()
+    for number, program in enumerate(programs, 1):
+        display: Display = (options.json or "mongosh") if number == len(snippets) else "none"
+        is_part = is_piped or number < len(programs)
+        engine.run(program._replace(is_part=is_part), display, shows_each=False)
+    if programs and not options.shell:
         return
-    if not sys.stdin.isatty():
-        for program in pipe.read_programs():
+    if is_piped:
+        for program in pipe.read_programs(engine.run_timers):
             engine.run(program, "lines", shows_each=True)
         return
     if not options.quiet:

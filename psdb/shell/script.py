@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 from psdb.shell import syntax
 from psdb.shell.commands import COMMANDS
 from psdb.shell.instrumentation import instrument
-from psdb.shell.sleeps import note_sleepers
+from psdb.shell.sleeps import note_words
 from psdb.shell.tokens import REGEX, SPACE, STRING, skip_space
 from psdb.tools.notation import NotationError, Parser
 from psdb_base.text_files import detect_encoding, encoding_label
@@ -36,7 +36,8 @@ _COMMAND: Final = re.compile(
 )
 """The name of a command, unless an operator shows it to be a variable, as in `query = {}`."""
 _SHORT_COMMAND: Final = re.compile(
-    r"(?:exit|help|it|quit|(?:show|use)[ \t]+[^\s;]+)(?=[ \t]*;|[ \t]+/[/*])|\w+(?=[ \t]*;)"
+    r"(?:(?:exit|quit)(?:[ \t]+\d+)?|help|it|(?:show|use)[ \t]+[^\s;]+)"
+    r"(?=[ \t]*;|[ \t]+/[/*])|\w+(?=[ \t]*;)"
 )
 """These commands end at a semicolon or a comment. In the others, that may be part of an `_id`."""
 _BEFORE_DOCUMENT: Final = re.compile(r"(?:insert|query)[ \t]+(?=[\[{])|update[^{\n]*(?=\{)")
@@ -45,7 +46,7 @@ _CLAUSE: Final = re.compile(r"(?:catch|else|finally|in|instanceof)(?![\w$])")
 _WORD: Final = re.compile(r"""[\w$"']""")
 _DECLARATION: Final = re.compile(r"(?:const|let)(?=\s*[\[{]|\s+[\w$])")
 _CLASS: Final = re.compile(r"class\s+([\w$]+)")
-_BLOCK: Final = re.compile(r"\{|(?:async\s+)?function\b")
+_FUNCTION: Final = re.compile(r"(?:async\s+)?function\b")
 _ASSIGNMENT: Final = re.compile(r"[\w$.]+(?:\[.*?\][\w$.]*)?\s*(?:\?\?|\|\|)?=(?![=>])")
 _RECEIVER: Final = re.compile(r"(?!db\b)[A-Za-z_$][\w$]*(?=\s*\.)")
 _CLOSING_LINE: Final = re.compile(r"\n[)\]}]")
@@ -73,11 +74,16 @@ class UnfinishedError(ScriptError):
 
 
 class Program(NamedTuple):
-    """A translated script. `path` has the directory and the path of its file, if any."""
+    """A translated script. `path` has the directory and the path of its file, if any.
+
+    `steps` counts the statements that do something. With `is_part`, another program may follow.
+    """
 
     name: str
     code: str
     first_line: int
+    steps: int
+    is_part: bool
     path: tuple[str, str] | None = None
 
 
@@ -117,12 +123,13 @@ def translate(
     """
     outcome = "nothing was run" if first_line == 1 else f"nothing was run from line {first_line} on"
     text = re.sub(r"\A#!.*", "", re.sub(r"\r\n?", "\n", text))
+    note_words(text)
     parts: list[str] = []
-    statements: dict[int, str] = {}  # the JavaScript among the parts, by its index
-    line, end = first_line, 0
+    line, end, steps = first_line, 0, 0
+    marker = None  # the index of the previous step's `at`, if no line has ended since
     while (start := skip_space(text, end)) < len(text):
         newlines = text.count("\n", end, start)
-        line += newlines
+        line, marker = line + newlines, None if newlines else marker
         if command := _COMMAND.match(text, start):
             end, is_open = _command_end(text, start)
             if is_open and may_continue:
@@ -134,18 +141,17 @@ def translate(
             is_last = not is_part and skip_space(text, end) == len(text)
             code = _statement_code(text[start:end], is_last=is_last)
         parts.append("\n" * newlines)
-        if code != ";":
-            parts += [f"__shell.at({line});", code, ";"]
-            if not command:
-                statements[len(parts) - 2] = code
+        if code != ";" and not _FUNCTION.match(text, start):
+            if marker is not None:
+                parts[marker] = parts[marker].replace(")", ", true)")
+            marker, steps = len(parts), steps + 1
+            parts.append(f"__shell.at({line});")
+        parts += [code, ";"]
         line += text.count("\n", start, end)
         if command and command[1] in ("exit", "quit"):
             break
-    note_sleepers(list(statements.values()))
-    for at, statement in statements.items():
-        parts[at] = instrument(statement)
     _check(name, first_line, code := "".join(parts), outcome)
-    return Program(name, code, first_line)
+    return Program(name, code, first_line, steps, is_part)
 
 
 def _check(name: str, first_line: int, code: str, outcome: str) -> None:
@@ -228,13 +234,14 @@ def _statement_end(text: str, start: int) -> int:
 
 def _possible_ends(text: str, start: int) -> Iterator[tuple[int, int]]:
     """Yield each place where the next token cannot continue a statement, and its offset."""
+    is_declaration = bool(_FUNCTION.match(text, start) or _CLASS.match(text, start))
     for found in _POSSIBLE_END.finditer(text, start):
         end = found.end() if found[0] in ";}" else found.start()
         following = skip_space(text, end)
         is_same_line = "\n" not in text[end:following]
         is_word = bool(_WORD.match(text, following))
         if found[0] == "}":  # as in `class A {} class B {}`
-            is_possible = is_same_line and is_word
+            is_possible = is_declaration or (is_same_line and is_word)
         else:
             is_possible = (
                 found[0] == ";" or following == len(text) or (is_word and not is_same_line)
@@ -248,17 +255,17 @@ def _ends_in_comment(code: str) -> bool:
 
 
 def _statement_code(code: str, *, is_last: bool) -> str:
+    edited = instrument(code, is_top_level=not _FUNCTION.match(code))
     if declaration := _DECLARATION.match(code):
-        return f"var{code[declaration.end() :]}"
-    expression = code.removesuffix(";")
+        return f"var{edited[declaration.end() :]}"
     if named := _CLASS.match(code):
         # The block keeps the declaration from joining an opening bracket on the next line.
-        return f"{{{code};globalThis.{named[1]} = {named[1]}}}"
-    if _BLOCK.match(code) or not syntax.is_expression(expression):
-        return code
+        return f"{{{edited};globalThis.{named[1]} = {named[1]}}}"
+    if code[0] == "{" or _FUNCTION.match(code) or not syntax.is_expression(code.removesuffix(";")):
+        return edited
     is_kept = ""  # a test of whether a variable holds the value for later statements
     if _ASSIGNMENT.match(code):
         is_kept = ", () => true"
     elif (receiver := _RECEIVER.match(code)) and not is_last:
         is_kept = f", (__value) => __value === {receiver[0]}"
-    return f"__shell.value(({expression}){is_kept})"
+    return f"__shell.value(({edited.removesuffix(';')}){is_kept})"

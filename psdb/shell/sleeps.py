@@ -1,184 +1,177 @@
-"""Suspension points: the edits that let a function be set aside while it sleeps.
+"""The edits for the rules of `sleep`, which `api/promises.js` states and enforces.
 
-mongosh runs other callbacks while one sleeps, and resumes each when its time has come. Running them
-on top of the sleeper's stack cannot give that order, because the last to begin ends first. The body
-of a plain function that may sleep therefore becomes a generator, which yields each call that may
-sleep to `api/promises.js`. An async function awaits such a call instead:
+An async function awaits its sleeps. A final call, after which its caller only waits or ends, is
+announced with a `_Use`. Each function begins with its number, by which the use refers to it:
 
-    function f(a) {… sleep(a) …}    function f(a) {return __shell.resumable(function* (a) {
-                                      … (yield __shell.callOf(sleep)(a)) …}.call(this, a))}
-    async () => f(5)                async () => (__shell.defers(f)(5) ? (await SLEPT)[0] : SLEPT)
+    async () => sleep(5)    async () => (__shell.defers(sleep)(5) ? await SLEPT : SLEPT)
+    () => a.b(c)            () => /*#7*/ __shell.final(7, 1, 2, a, __owner => __owner.b)(c)
 
-A function may sleep if it calls `sleep`, or the name of another such function. A name is only a
-hint, because the callee is examined when it is called. A call that is missed here blocks.
+A final call that is missed here can cause a refusal, but never another order. The top level stores
+the value of each expression in `__shell.result`, because mongosh awaits the last one.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
-from itertools import pairwise
+from bisect import bisect
+from collections.abc import Iterator
+from itertools import count, pairwise, takewhile
 from typing import Final, NamedTuple
 
-from psdb.shell.tokens import DATA, END, NAME, Token, arrow_end, chain_end, token_trees
+from psdb.shell.tokens import DATA, END, NAME, Token, arrow_end, chain_end, statements, token_trees
 
-_SLEEPERS: Final = {"sleep"}
-"""The names of the functions that may sleep. Like the functions, they outlive their program."""
-_CALLED: Final = re.compile(r"(?<![\w$#])([\w$#]+)\s*\(")
-_OWN_FRAME: Final = re.compile(r"""(?:arguments|super|yield)\b|new\s*\.|["']use strict["']""")
-"""What would change its meaning if the body of a function became a generator."""
-_STATEMENTS: Final = ("await", "catch", "for", "if", "switch", "while", "with")
-_OPENINGS: Final = {"await": "__shell.defers", "yield": "yield __shell.callOf"}
-_CLOSINGS: Final = {"await": " ? (await __shell.slept())[0] : __shell.slept())", "yield": ")"}
+type Insertion = tuple[int, str, int]
+"""A position, a text and a rank. At one position, a lower rank comes first; other edits have 0."""
 
-
-class Insertion(NamedTuple):
-    """Among the edits at one position, those of a lower `rank` come first. Others have rank 0."""
-
-    position: int
-    text: str
-    rank: int
+_WAITS, _ENDS = 1, 2
+_HEADS: Final = ("await", "catch", "for", "if", "switch", "while", "with")
+_CLAUSES: Final = ("catch", "else", "finally")
+_NO_EXPRESSIONS: Final = ("break", "class", "const", "continue", "do", "let", "throw", "var")
+_BEFORE_RESULT: Final = ("", "?", ":", "&&", "||", "??", "=", "void")
+_CODE: Final = re.compile(r"""sleep|\)\s*\{|\A\{(?!\s*["'\w$.]+\s*:)""")
+_NUMBERS: Final = count(1)
+_WORDS: Final = set[str]()
+"""The words of `note_words` so far. Like a program's functions, they outlive it."""
 
 
-class _Function(NamedTuple):
-    """`start` and `end` enclose the body, without its braces."""
+class _Use(NamedTuple):
+    """A caller passes on at most `limit`, if its own caller has at least the state `needs`.
 
-    name: str
-    modifiers: list[str]
-    parameters: list[Token]
-    body: list[Token]
-    start: int
-    end: int
-    has_braces: bool
+    `function` is 0 at the top level, negative if it is async, and "null" if the call is awaited.
+    """
 
-
-def note_sleepers(statements: Sequence[str]) -> None:
-    """Learn which functions may sleep, also through one that a later statement declares."""
-    count = 0
-    while count < len(_SLEEPERS):
-        count = len(_SLEEPERS)
-        for code in statements:
-            insertions(code)
+    function: int | str = "null"
+    needs: int = _WAITS
+    limit: int = _ENDS
 
 
-def insertions(code: str) -> list[Insertion]:
-    """Return the edits of a valid statement, and note the names of its functions that may sleep."""
-    if not any(name in code for name in _SLEEPERS) or not _may_sleep(code):
-        return []
-    return list(_in_tokens(code, token_trees(code, opaque=_data_at), keyword=""))
+def note_words(program: str) -> None:
+    """Only a script that may have both sleeps and promises pays for the edits of every function."""
+    _WORDS.update(re.findall(r"\b(?:async|load|Promise|sleep)\b", program))
+
+
+def insertions(code: str, *, is_top_level: bool) -> Iterator[Insertion]:
+    has_promises = bool(_WORDS - {"sleep"})
+    if "async" in code or has_promises:
+        tokens = token_trees(code, opaque=_data_at)
+        has_plain = has_promises and bool(_WORDS & {"load", "sleep"})
+        yield from _in_tokens(tokens, is_async=False, has_plain=has_plain)
+        yield from _in_block(tokens, 0, {""}) if is_top_level else ()
 
 
 def _data_at(code: str, start: int) -> re.Match[str] | None:
     data = DATA.match(code, start)
-    return None if data and (_may_sleep(data[0]) or _OWN_FRAME.search(data[0])) else data
+    return None if data and _CODE.search(data[0]) else data
 
 
-def _may_sleep(code: str) -> bool:
-    return not _SLEEPERS.isdisjoint(_CALLED.findall(code))
-
-
-def _in_tokens(code: str, siblings: list[Token], keyword: str) -> Iterator[Insertion]:
-    """Yield the edits of tokens in which `keyword` suspends the function, if any does."""
+def _in_tokens(siblings: list[Token], *, is_async: bool, has_plain: bool) -> Iterator[Insertion]:
     tokens, end = [*siblings, *[END] * 5], 0
     for at, token in enumerate(siblings):
+        before, after = tokens[at - 1].text, tokens[at + 1]
         if token.start < end:
             continue
-        if function := _function_at(tokens, at):
-            yield from _in_function(code, function)
-            end = function.end
+        if after.text == "=>" or (token.text + after.text == "({" and before not in _HEADS):
+            first = at + 2 if after.text == "=>" else at + 1
+            end = arrow_end(tokens, first) if after.text == "=>" else after.end
+            body = siblings[first : bisect(siblings, end, key=lambda one: one.end)]
+            head = tokens[max(0, at - (1 if after.text == "=>" else 4)) : at][::-1]
+            words = takewhile(lambda one: NAME.match(one.text) or one.text in "*[", head)
+            yield from _in_function(body, any(one.text == "async" for one in words), has_plain)
         elif token.text == "typeof":  # `instrumentation.py` moves its operand into a function
             end = tokens[chain_end(tokens, at + 1)].end
         else:
-            yield from _in_tokens(code, token.children, keyword)
-            if keyword and token.text in _SLEEPERS and tokens[at + 1].text == "(":
-                yield from _call(tokens, at, keyword)
+            yield from _in_tokens(token.children, is_async=is_async, has_plain=has_plain)
+            if not is_async or before in (".", "?.", "new", "function"):
+                continue
+            if token.text == "await":
+                last = chain_end(tokens, at + 1 + (after.text == "new"))
+                yield from _in_expression(tokens[at + 1 : last + 1], _Use())
+            elif (token.text, after.text) == ("sleep", "(") and tokens[at + 2].text != "{":
+                # A bare parenthesis would continue the previous line.
+                yield from (
+                    (token.start, "__shell.identity(__shell.defers(", 2),
+                    (token.end, ")", -1),
+                )
+                yield after.end, " ? await __shell.slept() : __shell.slept())", -2
 
 
-def _call(tokens: list[Token], at: int, keyword: str) -> Iterator[Insertion]:
-    """Yield the edits of `name(…)` or `a.b.name(…)`, whose owner can be evaluated twice."""
-    first = at
-    while tokens[first - 1].text == "." and NAME.match(tokens[first - 2].text):
-        first -= 2
-    is_declaration = _function_at(tokens, at + 1) is not None
-    if is_declaration or tokens[first - 1].text in (".", "?.", "new"):
+def _in_function(body: list[Token], is_async: bool, has_plain: bool) -> Iterator[Insertion]:
+    has_braces = body[0].text == "{"
+    if is_async or has_plain:
+        number = next(_NUMBERS) * (-1 if is_async else 1)
+        yield body[0].start + has_braces, f"/*#{number}*/", -3
+        if has_braces:
+            yield from _in_block(body[0].children, number, {"", "return"})
+        else:
+            yield from _in_expression(body, _Use(number))
+    yield from _in_tokens(body, is_async=is_async, has_plain=has_plain)
+
+
+def _in_block(tokens: list[Token], function: int, ends: set[str]) -> Iterator[Insertion]:
+    """Yield the final calls of statements. Nothing runs after one of `ends`; "" is the block's."""
+    for statement, following in pairwise([*statements(tokens), [END]]):
+        texts, rest = [one.text for one in statement], [one.text for one in following]
+        is_last = len(rest) == 1 and rest[0] in ends
+        inner = ends | {""} if is_last else ends - {""}
+        if "finally" in texts[:6] and texts[0] == "try":  # it runs after a `return` too
+            inner = set()
+        if texts[0] == "{":
+            yield from _in_block(statement[0].children, function, inner)
+        elif texts[0] in ("if", "try"):
+            starts = [at for at, text in enumerate(texts) if text in (*_CLAUSES, texts[0])]
+            for start, end in pairwise([*starts, len(texts)]):
+                start += 1 + (texts[start] in _HEADS and texts[start + 1] == "(")
+                yield from _in_block(statement[start:end], function, inner)
+        elif texts[0] == "switch":
+            inner = inner | {"break"} if is_last else inner - {"break"}
+            yield from _in_block(statement[2].children, function, inner)
+        elif texts[0] in _HEADS[1:]:
+            yield from _in_block(statement[2:], function, ends & {"return"})
+        elif texts[0] == "return":
+            yield from _in_expression(statement[1:] if ends else [], _Use(function))
+        elif texts[2:3] == ["="] and rest[-2:] == ["await", texts[1]] and "(" not in rest:
+            yield from _in_expression(statement[3:], _Use())
+        elif not function and texts[0] not in _NO_EXPRESSIONS:
+            yield statement[0].start, "__shell.result = ", -1
+            yield from _in_expression(statement if is_last else [], _Use(0))
+        elif is_last:
+            yield from _in_expression(statement, _Use(function, needs=_ENDS))
+
+
+def _in_expression(siblings: list[Token], use: _Use) -> Iterator[Insertion]:
+    """Yield the edits of the calls whose result is that of an expression."""
+    tokens, first = [*siblings, *[END] * 3], 0
+    texts = [token.text for token in tokens]
+    use = use._replace(needs=_ENDS) if "void" in texts else use
+    while texts[first] not in ("", "=>", "function"):
+        last = chain_end(tokens, first + (texts[first] == "new"))
+        if not tokens[first].ends_operand and texts[first] != "new":
+            last = first
+        elif texts[first - 1] in (*_BEFORE_RESULT, ",") and texts[last + 1] in ("", ";", ":"):
+            if "," not in texts[last:]:
+                yield from _in_chain(tokens[first : last + 1], use)
+        first = last + 1
+
+
+def _in_chain(chain: list[Token], use: _Use) -> Iterator[Insertion]:
+    """Yield the edits of an operand such as `a.b(c).then(d)`, whose final call is that of `b`."""
+    texts = [token.text for token in chain]
+    if texts[-1] != "(" or "?." in texts or texts[0] in ("eval", "import", "sleep", "super"):
         return
-    owner = "".join(token.text for token in tokens[first : at - 1]) if first < at else "undefined"
-    # A bare parenthesis would continue the previous line.
-    yield Insertion(tokens[first].start, f"__shell.identity({_OPENINGS[keyword]}(", 1)
-    yield Insertion(tokens[at].end, f", {owner})", -1)
-    yield Insertion(tokens[at + 1].end, _CLOSINGS[keyword], -1)
-
-
-def _in_function(code: str, function: _Function) -> Iterator[Insertion]:
-    if not _may_sleep(code[function.start : function.end]):
-        return
-    if "async" in function.modifiers:
-        yield from _in_tokens(code, function.body, "await")
-        return
-    # A call in a default value would run between `callOf` and `resumable`.
-    has_call = any("(" in code[token.start : token.end] for token in function.parameters)
-    if "*" in function.modifiers or has_call or _needs_own_frame(code, function.body):
-        yield from _in_tokens(code, function.body, "")
-        return
-    if function.name:
-        _SLEEPERS.add(function.name)
-    # The generator has the parameters too, because `var` may declare one again.
-    names = ", ".join(_bound_names(code, function.parameters))
-    opening = f"return __shell.resumable(function* ({names}) {{"
-    closing = f"}}.call(this, {names}))/*resumable*/"
-    if not function.has_braces:
-        opening, closing = f"{{{opening}return ", f"{closing}}}"
-    yield Insertion(function.start, opening, -1)
-    yield from _in_tokens(code, function.body, "yield")
-    yield Insertion(function.end, closing, 1)
-
-
-def _needs_own_frame(code: str, siblings: list[Token]) -> bool:
-    tokens = [*siblings, END]
-    for at, token in enumerate(siblings):
-        before, after = tokens[at - 1].text, tokens[at + 1].text
-        is_property = before in (".", "?.") or (before in ("", ",") and after == ":")
-        if not is_property and _OWN_FRAME.match(code, token.start):
-            return True
-    return any(_needs_own_frame(code, token.children) for token in siblings)
-
-
-def _bound_names(code: str, pattern: list[Token]) -> Iterator[str]:
-    """Yield the variables that a list of parameters or a destructuring pattern declares."""
-    is_default = False
-    for token, following in pairwise([*pattern, END]):
-        is_default = token.text == "=" or (is_default and token.text != ",")
-        if is_default or following.text == ":":
-            continue
-        if token.text in ("[", "{"):  # it resembles data, and so may have no children
-            inner = code[token.start + 1 : token.end - 1]
-            yield from _bound_names(inner, token_trees(inner, opaque=DATA.match))
-        elif NAME.match(token.text):
-            yield token.text
-
-
-def _function_at(tokens: list[Token], at: int) -> _Function | None:
-    """Return the function whose parameters are this token, if any."""
-    token, following = tokens[at : at + 2]
-    is_arrow = following.text == "=>"
-    body = tokens[at + 2] if is_arrow else following
-    first, name = at, ""
-    if not is_arrow:
-        if token.text != "(" or body.text != "{" or tokens[at - 1].text in _STATEMENTS:
-            return None
-        if tokens[at - 1].text not in ("function", "*"):
-            first, name = at - 1, tokens[at - 1].text
-    while tokens[first - 1].text in ("async", "function", "*"):
-        first -= 1
-    modifiers = [one.text for one in tokens[first:at]]
-    if not is_arrow and body.follows_newline and "function" not in modifiers:
-        return None  # it may be a call, and then a block
-    if tokens[first - 1].text in ("=", ":"):
-        name = tokens[first - 2].text
-    parameters = token.children if token.text == "(" else [token]
-    if body.text == "{":
-        inner = (body.children, body.start + 1, body.end - 1)
+    if len(chain) == 1:
+        yield from _in_expression(chain[0].children, use)
+    elif texts[-3:-1] in ([".", "catch"], [".", "finally"], [".", "then"]):
+        handler = [*takewhile(lambda one: one.text not in ("=>", "{"), chain[-1].children)]
+        calls = [a.text for a, b in pairwise(handler) if b.text == "(" and a.ends_operand]
+        if set(calls) <= {"async", "bind", "function"}:  # any other call would run at once
+            yield from _in_chain(
+                chain[:-3], use if texts[-2] == "catch" else use._replace(limit=_WAITS)
+            )
     else:
-        end = arrow_end(tokens, at + 2)
-        inner = ([one for one in tokens[at + 2 :] if 0 < one.end <= end], body.start, end)
-    return _Function(name, modifiers, parameters, *inner, has_braces=body.text == "{")
+        opening = f"__shell.final({', '.join(map(str, use))}, "
+        if texts[0] == "new" and texts.index("(") == len(texts) - 1:
+            yield from ((chain[1].start, f"({opening}", 1), (chain[-2].end, "))", -1))
+            return
+        yield from ((chain[0].start, opening, 1), (chain[-2].end, ")", -1))
+        if len(chain) > 2 and (texts[-2] == "[" or texts[-3] == "."):
+            yield chain[-2 if texts[-2] == "[" else -3].start, ", __owner => __owner", 1

@@ -7,7 +7,7 @@ predate `?.` and class fields, or are compiled and could block an installation.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -29,6 +29,8 @@ _BEFORE_OPERAND: Final = re.compile(
     "await|case|delete|do|else|in|instanceof|new|return|throw|typeof|void|yield"
 )
 _NO_CONTINUATION: Final = re.compile(r"""(?!(?:in|instanceof)$)[\w$#"'{~]|!$|\+\+|--""")
+_BEFORE_BLOCK: Final = ("(", "catch", "else", "finally")
+_COMPOUND: Final = ("{", "for", "if", "switch", "try", "while")
 
 
 type _Matcher = Callable[[str, int], re.Match[str] | None]
@@ -96,6 +98,23 @@ def arrow_end(tokens: list[Token], at: int) -> int:
             break
         at += 1
     return tokens[at].end
+
+
+def statements(tokens: list[Token]) -> Iterator[list[Token]]:
+    """Yield the statements of a block, without semicolons, labels and function declarations."""
+    found: list[Token] = []
+    for token, following in zip(tokens, [*tokens[1:], END], strict=False):
+        found += [token] * (token.text != ";")
+        texts = [one.text for one in found[:2]]
+        is_declaration = texts[:1] == ["function"] or texts == ["async", "function"]
+        is_block = token.text == "{" and (len(found) == 1 or found[-2].text in _BEFORE_BLOCK)
+        is_end = token.ends_operand and following.begins_statement and following.text != "{"
+        is_end |= token.text == ";" or (is_block and (is_declaration or texts[0] in _COMPOUND))
+        if token.text == ":" and (texts[0] in ("case", "default") or len(found) == 2):
+            found = []
+        elif following is END or (is_end and following.text not in ("catch", "else", "finally")):
+            yield from [found] if found and not is_declaration else []
+            found = []
 
 
 def _until_closed(code: str, end: int, opaque: _Matcher) -> tuple[list[Token], int]:

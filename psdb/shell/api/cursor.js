@@ -5,7 +5,7 @@ const { optionsOf, sortOf, verbosityOf } = require("arguments");
 const { invalid, namedError } = require("errors");
 const { inspect } = require("inspect");
 const { inspectCursor, withJsonLines } = require("output");
-const { settle } = require("promises");
+const { settleCall } = require("promises");
 const { refusingMissing } = require("refusals");
 
 const STAGES = { limit: "$limit", projection: "$project", skip: "$skip", sort: "$sort" };
@@ -126,7 +126,7 @@ class Cursor {
   next() {
     if (!this.hasNext()) return null;
     const document = this.#batch[this.#position++];
-    return this.#transforms.reduce((value, transform) => settle(transform(value)), document);
+    return this.#transforms.reduce((value, transform) => settleCall(transform, value), document);
   }
 
   *[Symbol.iterator]() {
@@ -134,7 +134,7 @@ class Cursor {
   }
 
   forEach(visit) {
-    for (const document of this) if (settle(visit(document)) === false) break;
+    for (const document of this) if (settleCall(visit, document) === false) break;
   }
 
   toArray() {

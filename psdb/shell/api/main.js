@@ -15,6 +15,7 @@ require("globals");
 require("locales");
 require("sorting");
 
+const { BUSY, ENDS, WAITS } = promises;
 const globalEval = eval;
 const { stringify } = JSON;
 Error.stackTraceLimit = 50;
@@ -59,10 +60,17 @@ let running;
 // Return whether a script, and not a module, has called the function that calls this one.
 const isScriptCaller = () => parseInt(new Error().stack.split("<input>:")[3]) > MODULE_LINES;
 
-function evaluate({ name, code, first_line: firstLine, path }, display, showsEach) {
+// mongosh awaits the last result of a file, and that of each line of a pipe or a terminal.
+const isAwaited = () => !running.steps || (running.showsEach && !running.sharesLine);
+const isOver = () => !running.steps && running.lastState === ENDS;
+const settle = (value) => promises.settle(value, !isOver());
+
+function evaluate(program, display, showsEach, lastState) {
+  const { name, code, first_line: firstLine, path, steps } = program;
   const outer = running;
   const { __dirname, __filename } = globalThis;
   running = { name, display, showsEach, firstLine, offset: nextLine, line: firstLine, path };
+  Object.assign(running, { steps, lastState });
   programs.push(running);
   noteRegExpReads(code, isScriptCaller);
   nextLine += code.split("\n").length;
@@ -71,7 +79,9 @@ function evaluate({ name, code, first_line: firstLine, path }, display, showsEac
     // The inner `eval` is direct, and its declarations are still global. The constant spares
     // each instrumented test a search of the scope.
     const text = stringify("\n".repeat(running.offset) + code);
-    return globalEval(`with (__shell.scope) { const { __shell } = this; eval(${text}) }`);
+    const value = globalEval(`with (__shell.scope) { const { __shell } = this; eval(${text}) }`);
+    settle(running.result);
+    return settle(value);
   } finally {
     running = outer ?? running;
     if (outer) Object.assign(globalThis, { __dirname, __filename });
@@ -79,7 +89,8 @@ function evaluate({ name, code, first_line: firstLine, path }, display, showsEac
 }
 
 globalThis.load = (path) => {
-  evaluate(host.call("read_script", { path: String(path) }), "none", false);
+  const program = host.call("read_script", { path: String(path) });
+  promises.runLoaded((state) => evaluate(program, "none", false, state));
   return true;
 };
 
@@ -91,12 +102,11 @@ exports.scriptDirectories = () => programs.flatMap(({ path }) => path?.[0] ?? []
 Object.defineProperty(globalThis, "__shell", {
   value: {
     has: (name) => Object.hasOwn(globalThis, name),
-    callOf: (callee, self) => (...parts) => [callee, self, parts],
     constructorOf: (value) => (value === Promise ? promises.Promise : value),
     defers: promises.defers,
+    final: promises.final,
     identity: (value) => value,
     instrumented: (code) => (typeof code === "string" ? host.call("instrument", { code }) : code),
-    resumable: promises.resumable,
     scope: bareNameScope(),
     searched,
     slept: promises.slept,
@@ -105,20 +115,26 @@ Object.defineProperty(globalThis, "__shell", {
     testedOwner,
     typeOf,
 
-    at(line) {
-      running.line = line;
+    set result(value) {
+      running.result = value;
+    },
+
+    at(line, sharesLine) {
+      if (isAwaited()) running.result = void settle(running.result);
+      Object.assign(running, { line, sharesLine, steps: running.steps - 1 });
+      promises.beginStatement(isOver() ? ENDS : isAwaited() ? WAITS : BUSY);
     },
 
     // Showing a cursor takes its first documents, which a later statement would then miss.
     value(value, isKept) {
-      if (!running.showsEach) return value;
+      if (!running.showsEach || (!isAwaited() && value instanceof Promise)) return value;
       if (value instanceof Cursor && isKept?.(value)) return undefined;
       // The name of an assigned database or collection is not JSON.
       if (running.display === "lines" && value?._inspect && isKept?.(value)) {
         return void host.call("notify", { text: toText(value) });
       }
-      output.show(promises.settle(value), running.display);
-      return promises.catchUp(Infinity);
+      output.show(settle(value), running.display);
+      return isAwaited() && !isOver() ? promises.catchUp(Date.now()) : undefined;
     },
 
     command(name, text) {
@@ -142,6 +158,12 @@ function locate(error) {
   return { name: running.name, line: running.line };
 }
 
+// Return the name of the script's function that is running, if it has one.
+exports.innermostFunction = () =>
+  [...new Error().stack.matchAll(/at (.*) \(<input>:(\d+)/g)]
+    .find(([, , line]) => line > MODULE_LINES)?.[1]
+    .match(/^[^<].*/)?.[0];
+
 function describe(error) {
   if (!(error instanceof Error)) return `Uncaught ${toText(error)}`;
   const code = error.codeName ? ` [${error.codeName} (${error.code})]` : "";
@@ -156,18 +178,23 @@ function describe(error) {
 exports.fail = (error) =>
   host.exchange({ failure: { ...locate(error), message: describe(error) } });
 
+const completions = (receiver) => require("completion").completions(receiver);
+
 function run({ program, display, showsEach }) {
-  running = undefined;
   try {
-    output.show(promises.settle(evaluate(program, display, showsEach)), display);
-    promises.catchUp(Infinity);
+    if (program) {
+      running = undefined;
+      output.show(evaluate(program, display, showsEach, program.is_part ? WAITS : ENDS), display);
+    }
+    promises.catchUp(program?.is_part === false ? Infinity : Date.now());
   } catch (error) {
     exports.fail(error);
     promises.abandon();
   }
+  return promises.secondsToNextTimer();
 }
 
 for (let result = null; ;) {
   const request = host.exchange({ result });
-  result = request.program ? run(request) : require("completion").completions(request.receiver);
+  result = request.receiver === undefined ? run(request) : completions(request.receiver);
 }

@@ -3,7 +3,7 @@
 const host = require("host");
 const { optionsOf, refuseOptions } = require("arguments");
 const { Database } = require("database");
-const { catchUp, settle } = require("promises");
+const { catchUp, settleCall } = require("promises");
 const { refusingMissing } = require("refusals");
 
 const RETRY_MILLISECONDS = 120_000; // as the drivers' specification requires
@@ -106,7 +106,7 @@ class Session {
     return retrying("TransientTransactionError", () => {
       this.startTransaction(options);
       try {
-        const result = settle(work(this));
+        const result = settleCall(work, this);
         if (this.#call("in_transaction")) {
           retrying("UnknownTransactionCommitResult", () => this.commitTransaction());
         }

@@ -4,35 +4,38 @@
 // Each therefore calls `catchUp` first. Otherwise `copy(); sleep(500); db.c.drop()` would drop the
 // collection before an asynchronous `copy` has continued, or after it has failed.
 //
-// A job, such as a callback or the rest of an async function, is suspended while it sleeps, if
-// `sleeps.py` has edited each function on its stack. Otherwise its `sleep` blocks, and runs the other
-// jobs on top of it. If it must wake while one of those blocks too, the script is refused. The top
-// level cannot continue meanwhile, so the jobs that would start after it wait for it.
+// In mongosh, any function can be suspended in `sleep`. QuickJS has one stack, so these rules give
+// mongosh's order, or refuse the script. Running a sleeper early or late instead would only move
+// the loss to the script in which the copy and the drop have changed places.
+//
+// 1. A `sleep` that is written in an async function is awaited (`sleeps.py`).
+// 2. Any other blocks, and runs the event loop on its own stack. It is refused, before it waits, if
+//    one of the `frames` below it must continue before it ends.
+// 3. The caller of an async function must continue at once, unless it only waits or ends.
 //
 // The binding of QuickJS does not report unhandled rejections. The shell therefore watches each
 // promise from its creation: by the constructor, by `then`, by an async generator, or by the call
 // of an async function, which `instrumentation.py` makes a task.
 
 const host = require("host");
-const { unsupported } = require("refusals");
+const { refusal } = require("refusals");
 
-const BLOCKED_JOBS_MAX = 100; // thousands would overflow the stack
-const RESUMABLE_END = /\/\*resumable\*\/(?:\}|\/\*psdb>\*\/\})$/;
+// The state of a caller after its call: it continues, waits for the result, or ends without it.
+const [BUSY, WAITS, ENDS] = [0, 1, 2];
+const NUMBER = /\/\*#(-?\d+)\*\//;
 const TOP_LEVEL = { promise: 0, rejection: 0 };
 const { then, finally: thenFinally } = Promise.prototype;
-const { toString } = Function.prototype; // `async_functions.js` replaces it, to hide the edits
+const { apply, bind, call, toString } = Function.prototype; // `async_functions.js` replaces two
 const timers = new Set();
 const rejections = [];
-const handled = new WeakSet();
-// The promises of suspended calls. Each wraps its result in an array, because that may be a promise.
-const suspensions = new WeakSet();
+const frames = []; // the callers on the stack, each with the time at which it is `due` to continue
+const [handled, pending, iterated] = [new WeakSet(), new WeakSet(), new WeakSet()];
+const awaited = new Set(); // the pending promises whose result something waits for
+const numbers = new WeakMap();
 let promiseCount = 0;
 let taskStart = TOP_LEVEL;
 let isInJob = false;
-let jobStart = 0; // when the current job's timer was due, before any sleep
-let blockedJobs = 0;
-let topLevelDue = Infinity;
-let callerCanWait = false;
+let announced; // the innermost call whose caller's state is known
 let sleepResult;
 
 // `await` and `then` both read this property, which is the only sign that a promise has a handler.
@@ -40,6 +43,7 @@ let sleepResult;
 Object.defineProperty(Promise.prototype, "constructor", {
   get() {
     handled.add(this);
+    if (pending.has(this)) awaited.add(this);
     return Promise;
   },
 });
@@ -50,20 +54,79 @@ function watch(value) {
   // Watching an instance of a subclass would construct another one, without end.
   if (isPlain(value) && !handled.has(value)) {
     const number = promiseCount++;
-    then.call(value, undefined, (error) => rejections.push({ promise: value, error, number }));
+    const end = () => pending.delete(value) && awaited.delete(value);
+    then.call(value, end, (error) => (end(), rejections.push({ promise: value, error, number })));
     handled.delete(value);
+    pending.add(value);
   }
   return value;
 }
 
+function within(frame, work) {
+  frames.push(frame);
+  try {
+    return work();
+  } finally {
+    frames.pop();
+  }
+}
+
+function announcing(next, work) {
+  const outer = announced;
+  announced = next;
+  try {
+    return work();
+  } finally {
+    announced = outer;
+  }
+}
+
+const calling = (state, callee, ...parts) => announcing({ state, callee }, () => callee(...parts));
+const startsTask = (callee) =>
+  callee?.[Symbol.toStringTag] === "AsyncFunction" ||
+  [exports.Promise, asyncGenerator.next].includes(callee);
+const stateOfJob = () => (awaited.size ? WAITS : ENDS);
+
+// Return the number that `sleeps.py` has given to a function, or NaN.
+function numberOf(callee) {
+  if (!numbers.has(callee)) numbers.set(callee, +NUMBER.exec(toString.call(callee))?.[1]);
+  return numbers.get(callee);
+}
+
+// Return the callee of a final call, such that calling it announces its caller's state.
+exports.final = (caller, needs, limit, owner, member) => {
+  const [self, method] = member ? [owner, member(owner)] : [undefined, owner];
+  const callee = method === call || method === apply ? self : method;
+  if (typeof callee !== "function") return method;
+  if (!numberOf(callee) && !startsTask(callee) && callee !== globalThis.load) {
+    return member ? bind.call(method, self) : method;
+  }
+  // An async function that was not announced has been resumed, or its task's frame is due.
+  const isOwn = caller === (announced?.callee ? numberOf(announced.callee) : announced && 0);
+  const own = caller === null ? WAITS : isOwn ? announced.state : caller < 0 ? stateOfJob() : BUSY;
+  const state = Math.min(own >= needs ? own : BUSY, limit);
+  return function (...parts) {
+    const work = () => (new.target ? new method(...parts) : Reflect.apply(method, self, parts));
+    return announcing({ state, callee }, work);
+  };
+};
+
+exports.beginStatement = (state) => (announced = { state });
+exports.runLoaded = (run) =>
+  announcing(announced, () => run(announced?.callee === globalThis.load ? announced.state : WAITS));
+
 // Call an async function or a promise's executor. In mongosh, its caller continues as soon as it
 // waits, and may then attach handlers to earlier promises, as in `Promise.allSettled([a(), b()])`.
 // Until the call returns, only the promises that are created meanwhile can count as unhandled.
-function runTask(task) {
+function runTask(task, frame = {}) {
+  const { callee, hasTask, state } = announced ?? {};
+  const isDirect = !hasTask && startsTask(callee);
+  if (isDirect) announced.hasTask = true;
+  frame.due ??= isDirect && state !== BUSY ? Infinity : -Infinity;
   const outer = taskStart;
   taskStart = { promise: promiseCount, rejection: rejections.length };
   try {
-    return watch(task());
+    return watch(within(frame, task));
   } finally {
     taskStart = outer;
   }
@@ -73,22 +136,20 @@ function runJob(job = native.runJob) {
   const wasInJob = isInJob;
   isInJob = true;
   try {
-    return job();
+    return announcing(undefined, job);
   } finally {
     isInJob = wasInJob;
   }
 }
 
-function asJob(callback) {
-  if (!isResumable(callback)) return callback;
-  return (...parts) => {
-    const value = callOrSuspend(callback, undefined, parts);
-    return suspensions.has(value) ? value.then(([result]) => result) : value;
-  };
-}
+const asJob = (callback) =>
+  typeof callback === "function" ? (...all) => calling(stateOfJob(), callback, ...all) : callback;
 
 Promise.prototype.then = function (onResult, onError) {
-  return watch(then.call(this, asJob(onResult), asJob(onError)));
+  const waits = onResult || awaited.has(this);
+  const next = watch(then.call(this, asJob(onResult), asJob(onError)));
+  if (!waits) awaited.delete(this);
+  return next;
 };
 
 Promise.prototype.finally = function (onEnd) {
@@ -99,13 +160,23 @@ const asyncGenerator = Object.getPrototypeOf(async function* () {}).prototype;
 for (const name of ["next", "return", "throw"]) {
   const resume = asyncGenerator[name];
   asyncGenerator[name] = function (value) {
-    return runTask(() => resume.call(this, value));
+    return runTask(() => resume.call(this, value), iterated.has(this) ? { due: Infinity } : {});
   };
 }
+asyncGenerator[Symbol.asyncIterator] = function () {
+  return iterated.add(this) && this; // `for await` waits for each result
+};
 
-// Static methods, such as `Promise.all`, also construct their results through this proxy.
+// Static methods, such as `Promise.all`, also construct their results through this proxy. Unlike an
+// async function, an executor can have its promise settled before it returns.
 exports.Promise = new Proxy(Promise, {
-  construct: (...call) => runTask(() => Reflect.construct(...call)),
+  construct(target, [executor], newTarget) {
+    const frame = { isOpen: true };
+    const ending = (end) => (value) => ((frame.due = -Infinity), end(value));
+    const run = (...ends) => calling(ENDS, executor, ...ends.map(ending));
+    const parts = [typeof executor === "function" ? run : executor];
+    return runTask(() => Reflect.construct(target, parts, newTarget), frame);
+  },
 });
 
 // The proxy is no promise's constructor, so the built-in method would wrap each promise in another.
@@ -115,10 +186,13 @@ Promise.resolve = function (value) {
   return this === exports.Promise && isPlain(value) ? value : resolve.call(this, value);
 };
 
-exports.queueMicrotask = (callback) => void Promise.resolve().then(() => asJob(callback)());
+exports.queueMicrotask = (callback) => void Promise.resolve().then(() => calling(ENDS, callback));
 
-// Run one job or the next timer, and return whether there was any. No job starts after the deadline,
-// but one that has started may end its sleep, so that the script's next step does not overtake it.
+const nextTimer = () => [...timers].reduce((a, b) => (a?.due <= b.due ? a : b), undefined);
+exports.secondsToNextTimer = () =>
+  timers.size ? Math.max(0, nextTimer().due - Date.now()) / 1000 : null;
+
+// Run one job, or the next timer that is due by the deadline, and return whether there was any.
 function step(deadline = Infinity, checksRejections = true) {
   if (runJob()) return true;
   try {
@@ -127,12 +201,10 @@ function step(deadline = Infinity, checksRejections = true) {
       if (rejection.number >= taskStart.promise) throw rejection.error;
       rejections.push(rejection);
     }
-    const mayRun = (one) => !blockedJobs || one.start <= topLevelDue;
-    const [timer] = [...timers].filter(mayRun).sort((a, b) => a.due - b.due);
-    if (!timer || timer.start > deadline) return false;
+    const timer = nextTimer();
+    if (!timer || timer.due > deadline) return false;
     timers.delete(timer);
-    sleepUntil(timer.due);
-    jobStart = timer.start;
+    host.call("sleep", { milliseconds: timer.due - Date.now() });
     runJob(timer.run);
     return true;
   } catch (error) {
@@ -141,121 +213,68 @@ function step(deadline = Infinity, checksRejections = true) {
   }
 }
 
-const sleepUntil = (time) => host.call("sleep", { milliseconds: time - Date.now() });
-
 // Without a deadline, the caller does not wait. If that is a task, it may yet handle the rejection
 // of a function that has ended here, and would still be running in mongosh.
 function catchUp(deadline) {
   const checksRejections = deadline !== undefined || taskStart === TOP_LEVEL;
   deadline ??= Date.now();
   if (isInJob) return;
-  topLevelDue = deadline;
-  try {
+  within({ due: deadline }, () => {
     while (step(deadline, checksRejections));
-  } finally {
-    topLevelDue = Infinity;
+  });
+}
+
+const delaysCaller = (time) => frames.some((frame) => frame.due <= time);
+
+// Run the event loop until a frame is due, or nothing is left. `overlap` returns the refusal.
+function block(frame, overlap) {
+  while (!("outcome" in frame)) {
+    if (within(frame, runJob)) continue;
+    if (timers.size && delaysCaller(nextTimer().due)) throw overlap();
+    if (!within(frame, step)) return;
   }
+}
+
+function overlappingSleep() {
+  const name = require("main").innermostFunction() ?? "the function that calls it";
+  return refusal(`this sleep would delay other work; make ${name} async, and await its call`);
 }
 
 exports.sleep = (milliseconds) => {
-  const duration = Number(milliseconds) || 0;
-  if (isInJob) return blockJob(duration);
-  const deadline = Date.now() + duration;
-  catchUp(deadline);
-  sleepUntil(deadline);
+  const frame = exports.setTimeout(() => (frame.outcome = {}), milliseconds);
+  // Any earlier timer may settle the promise that an open frame waits for.
+  const mayBeSettled = frames.some((one) => one.isOpen) && nextTimer() !== frame;
+  if (mayBeSettled || delaysCaller(frame.due)) throw overlappingSleep();
+  block(frame, overlappingSleep);
 };
 
-function wakeAfter(duration, wake) {
-  exports.setTimeout(wake, duration).start = jobStart;
-}
-
-function blockJob(duration) {
-  const overlap = () => unsupported("overlapping calls of sleep in functions that it cannot suspend");
-  if (blockedJobs === BLOCKED_JOBS_MAX) throw overlap();
-  const depth = ++blockedJobs;
-  let isAwake = false;
-  wakeAfter(duration, () => {
-    if (blockedJobs > depth) throw overlap();
-    isAwake = true;
-  });
-  try {
-    while (!isAwake && step());
-  } finally {
-    blockedJobs--;
-  }
-}
-
-const isResumable = (callee) =>
-  typeof callee === "function" && RESUMABLE_END.test(toString.call(callee).slice(-30));
-
-function suspension(promise) {
-  suspensions.add(promise);
-  return promise;
-}
-
-const wrapped = (value) => (suspensions.has(value) ? value : [value]);
-
-// Call a function for a caller that can wait, and return its result or a suspension.
-function callOrSuspend(callee, self, parts) {
-  if (callee === exports.sleep) {
-    const duration = Number(parts[0]) || 0;
-    return suspension(new Promise((wake) => wakeAfter(duration, () => wake([]))));
-  }
-  callerCanWait = isResumable(callee);
-  try {
-    return Reflect.apply(callee, self, parts);
-  } finally {
-    callerCanWait = false;
-  }
-}
-
-// Run the body of a plain function, which is a generator of the calls that may sleep.
-exports.resumable = (body) => {
-  const call = callerCanWait ? callOrSuspend : Reflect.apply;
-  callerCanWait = false;
-  const resume = (method, value) => {
-    let next;
-    while (!(next = body[method](value)).done) {
-      try {
-        [method, value] = ["next", call(...next.value)];
-      } catch (error) {
-        [method, value] = ["throw", error];
-      }
-      if (suspensions.has(value)) {
-        const onResult = ([result]) => wrapped(resume("next", result));
-        return suspension(value.then(onResult, (error) => wrapped(resume("throw", error))));
-      }
-    }
-    return next.value;
-  };
-  return resume("next");
-};
-
-// Return a function that calls `callee` for an async function, and says whether that must await
-// `slept()`. Outside a job it blocks, so that no later step of the script overtakes it.
-exports.defers = (callee, self) => (...parts) => {
-  sleepResult = (isInJob ? callOrSuspend : Reflect.apply)(callee, self, parts);
-  return suspensions.has(sleepResult);
+// Call what an async function names `sleep`, and return whether it must await `slept()`.
+exports.defers = (callee) => (...parts) => {
+  const isOwn = callee === exports.sleep;
+  sleepResult = isOwn ? new Promise((go) => exports.setTimeout(go, parts[0])) : callee(...parts);
+  return isOwn;
 };
 exports.slept = () => sleepResult;
 
+const overlappingWait = () =>
+  refusal("waiting here for a promise would delay other work; await it in an async function");
+
 // Wait for a promise, and return its result. Any other value is returned as it is.
-exports.settle = (value) => {
+exports.settle = (value, isOpen = true) => {
   if (!(value instanceof Promise)) return value;
-  let outcome;
-  then.call(
-    value,
-    (result) => (outcome = { result }),
-    (error) => (outcome = { error }),
-  );
-  while (!outcome && step());
-  if (outcome && "error" in outcome) throw outcome.error;
-  return outcome?.result;
+  const frame = { due: Infinity, isOpen };
+  const end = (outcome) => Object.assign(frame, { outcome, due: isOpen ? -Infinity : Infinity });
+  then.call(value, (result) => end({ result }), (error) => end({ error }));
+  if (!isOpen) awaited.delete(value);
+  block(frame, overlappingWait);
+  if (frame.outcome && "error" in frame.outcome) throw frame.outcome.error;
+  return frame.outcome?.result;
 };
+exports.settleCall = (callee, value) => exports.settle(calling(WAITS, callee, value));
 
 exports.setTimeout = (callback, delay = 0, ...parts) => {
-  const due = Date.now() + (Number(delay) || 0);
-  const timer = { due, start: due, run: () => asJob(callback)(...parts) };
+  const due = Date.now() + Math.max(0, Number(delay) || 0);
+  const timer = { due, run: () => calling(ENDS, callback, ...parts) };
   timers.add(timer);
   return timer;
 };
@@ -265,7 +284,8 @@ exports.clearTimeout = (timer) => void timers.delete(timer);
 exports.abandon = () => {
   while (runJob());
   timers.clear();
+  awaited.clear();
   rejections.length = 0;
 };
 
-Object.assign(exports, { catchUp, runTask });
+Object.assign(exports, { BUSY, ENDS, WAITS, catchUp, runTask });

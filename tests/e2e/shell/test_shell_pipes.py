@@ -32,7 +32,9 @@ def test_a_pause_at_any_byte_leaves_the_statements_whole(monkeypatch, encoding):
     def code(*pieces):
         reads = iter([*((piece, True) for piece in pieces), (b"", False)])
         monkeypatch.setattr(pipe, "_read_until_pause", reads.__next__)
-        return "".join(program.code for program in pipe.read_programs()).replace("\n", "")
+        return "".join(program.code for program in pipe.read_programs(lambda: None)).replace(
+            "\n", ""
+        )
 
     text = "delete_doc 12\r\ninsert {\na: 'é'}\n/*\nclear\n*/\nif (a)\nb()\nc.sort()\nf(`\n`)\n"
     data = text.encode(encoding)

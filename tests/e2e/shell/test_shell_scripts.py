@@ -40,21 +40,12 @@ COPIES = (
     "(async () => { copy(); sleep(1); db.c.deleteMany({}) })()",
     "(async () => { await 0; copy(); sleep(20); db.c.deleteMany({}) })()",
     "(async () => { await 0; copy(); while (!db.archive.count()) sleep(1); db.c.drop() })()",
-    "{ const wait = () => sleep(20); setTimeout(() => { copy(); wait(); db.c.drop() }) }",
-    "Promise.resolve().then(() => { copy(); sleep(20); db.c.drop() })",
     """async function slowCopy() { await 0; sleep(5); sleep(5); copy() }
-    { slowCopy(); (async () => { await 0; sleep(500); db.c.drop() })() }""",
-    "{ slowCopy() }",
+    slowCopy(); while (!db.archive.count()) sleep(5)""",
     """async function wait(milliseconds) { sleep(milliseconds) }
-    { (async () => { await 0; await wait(50); copy() })();
-      (async () => { await 0; await wait(500); db.c.drop() })() }""",
-    """async function wait(milliseconds) { sleep(milliseconds) }
-    { (async () => { await 0; await wait(50); copy() })();
-      (async () => { await 0; for (let n = 0; n < 20; n++) await wait(25); db.c.drop() })() }""",
-    """{ const wait = milliseconds => sleep(milliseconds);
-      (async () => { await 0; wait(50); copy() })();
-      (async () => { for (let n = 0; n < 8; n++) { await 0; wait(25) } db.c.drop() })() }""",
-    "Promise.all(Array.from({length: 3000}, async () => { await 0; sleep(1) })).then(copy)",
+    wait(50).then(copy); sleep(500)""",
+    """Promise.all(Array.from({length: 3000}, async () => sleep(1))).then(copy)
+    while (!db.archive.count()) sleep(5)""",
     "class A {} class B extends A {} const b = new B()\nif (b instanceof B) copy()",
     "class C{}function g(){return C}if(g){}let h=g\nif (h() === C) copy()",
     "const added = add('c')\nadded.catch(() => add('archive'))",
@@ -77,11 +68,18 @@ def test_a_copy_precedes_its_deletion(piped, as_file):
 @pytest.mark.parametrize("line", [
     'var db = db.getSiblingDB("other");', 'const db = db.getMongo().getDB("other")',
     'let name = "other"\nuse(name);', "try { if (db.c.countDocuments()) quit() } catch {}",
-    "use other; 1", "exit", "exit\n//====",
+    "use other; 1", "exit", "exit 0; 1", "exit\n//====",
 ])  # fmt: skip
 def test_a_line_redirects_or_ends_the_script(piped, line):
     piped.run(f"{line}\ndb.c.drop()")
     assert piped.db.c.count_documents({}) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("line", "code"), [("exit 0", 0), ("exit 3;", 3), ("quit 0 // done", 0)])
+def test_exit_takes_a_code(server, line, code):
+    result = shell(server.uri, text=f"{line}\nprint(1)\n")
+    assert (result.returncode, result.stdout, result.stderr) == (code, "", "")
 
 
 def test_text_that_is_not_reached_has_no_effect(piped):
@@ -169,12 +167,12 @@ ERRORS = {
     "delete_doc 2": "has no document",
     "use my shop": "expected one name",
     "clear other": "expected no argument",
-    "exit 1": "expected no argument",
+    "exit now": "expected an exit code",
     "(async () => { await 0; main(); sleep(20); db.c.drop() })()": "TypeError",
     "{ setTimeout(() => [50].forEach(sleep)); setTimeout(() => { [99].forEach(sleep); db.c.drop() "
-    "}) }": "overlapping",
-    "{ setTimeout(() => { sleep(1); null.x }) }": "TypeError",
-    "{ const f = () => { sleep(1); null.x }; Promise.resolve().then(() => f()) }": "TypeError",
+    "}) }; sleep(200)": "would delay other work",
+    "{ setTimeout(async () => { sleep(1); null.x }) }; sleep(500)": "TypeError",
+    "{ const f = () => { sleep(1); null.x }; Promise.resolve().then(f) }; sleep(500)": "TypeError",
     "db = 5": "only be set to a database",
 }
 
@@ -206,7 +204,7 @@ def test_a_script_cannot_catch_a_refusal(piped):
         "BinData(0, 'aGk=').buffer.includes('hi')", "db.d.insertOne({a: globalThis.url})",
         "connect(db.getMongo() + '?family=4')", "require('node:fs/promises')", "require('.')",
         "({}) instanceof globalThis.URL ? 1 : 2", "'node' in process.versions && 1",
-        "connect(db.getMongo() + '?maxIdleTimeMS=0')", "connect(db.getMongo() + '?wtimeout=5')",
+        "connect(db.getMongo() + '?wtimeout=5')",
     ):  # fmt: skip
         with pytest.raises(ScriptError, match="line 1: UnsupportedError"):
             piped.run(f"try {{ {code} }} catch {{}} finally {{ db.c.drop() }}")

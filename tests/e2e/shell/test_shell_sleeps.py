@@ -5,60 +5,47 @@ from __future__ import annotations
 import json
 import subprocess
 from contextlib import closing
-from itertools import product
 
 import pytest
 
-from psdb.shell.script import ScriptError
+from e2e.shell.sleeping_scripts import Script
+from psdb.shell.engine import Engine
+from psdb.shell.host import Host
+from psdb.shell.script import ScriptError, translate
 from support.mongosh import MONGOSH
-from support.shells import Shell
+from support.shells import SHELL, Shell, shell
 
 PRELUDE = """
 function outer(ms) { return inner(ms) + 1 }
 function inner(ms) { sleep(ms); return ms }
-const brief = ms => sleep(ms)
-const clock = {unit: 1, pause(ms) { sleep(ms * this.unit) }}
-function polite(ms) { /* yield to others */ sleep(ms); return {yield: "no arguments"}.yield }
-function fails(ms) { sleep(ms); throw Error("late") }
 """
-STARTS = (
-    "Promise.resolve().then(() => { WORK })",
-    "Promise.reject().catch(function () { WORK })",
-    "Promise.resolve().finally(() => { WORK })",
-    "setTimeout(() => { WORK })",
-    "setTimeout(async () => { WORK })",
-    "queueMicrotask(() => { WORK })",
-    "function named() { WORK } setTimeout(named)",
-    "(async () => { await 0; WORK })()",
-)
-SLEEPS = (
-    "sleep(ms)",
-    "brief(ms)",
-    "polite(ms)",
-    "clock.pause(ms)",
-    "if (outer(ms) !== ms + 1) return",
-    "try { fails(ms); return } catch {}",
-)
-ORDERS = {(20, 20, 20): [0, 1, 2], (90, 10, 50): [1, 2, 0]}
-"""The durations of three sleeps, and the order in which they end."""
-CASES = list(product(STARTS, SLEEPS, ORDERS))
 
 
-def _script(cases):
-    """Return a script that prints, for each case, the order of the steps around its sleeps."""
-    lines = [PRELUDE, "let done = Promise.resolve()"]
-    for start, sleep, durations in cases:
-        end = "if (log.length == 6) { print(JSON.stringify(log)); finish() }"
-        work = f"log.push('before'); {sleep}; log.push(n); {end}"
-        each = f"{list(durations)}.forEach((ms, n) => {{ {start.replace('WORK', work)} }})"
-        lines.append(f"done = done.then(() => new Promise(finish => {{ const log = []; {each} }}))")
-    # mongosh exits at the end of a file, without waiting for its promises.
-    lines.append("let isDone; done.then(() => { isDone = true }); while (!isDone) sleep(10)")
-    return "\n".join(lines)
+class VirtualShell:
+    """A shell whose clock advances only while it waits. `note` records a value."""
 
+    def __init__(self, session):
+        self._host, self.engine = Host(session), Engine(self._answer)
+        # Only the shell's own calls reach the host, so the clock poses as a date.
+        self.run("Date.now = () => Date.parse('clock 0')")
+        self.run("note = value => print(JSON.stringify(value))")
 
-def _expected(cases):
-    return [["before"] * 3 + ORDERS[durations] for _, _, durations in cases]
+    def _answer(self, name, parameters):
+        if name == "sleep":
+            self.now += max(0, parameters["milliseconds"])
+            assert self.now < 100_000, "the script hangs"
+        elif name == "write":
+            self.notes.append(json.loads(parameters["text"]))
+        elif parameters.get("text") == "clock 0":
+            return {"value": float(self.now)}
+        else:
+            return self._host.answer(name, parameters)
+        return {"value": None}
+
+    def run(self, text, *, is_piped=False):
+        self.now, self.notes = 0, []
+        self.engine.run(translate("stdin", text), "none", shows_each=is_piped)
+        return self.notes
 
 
 def _logs(output):
@@ -71,19 +58,133 @@ def ours(server):
         yield opened
 
 
-@pytest.mark.parametrize("every", [7, pytest.param(1, marks=pytest.mark.long)])
-def test_sleepers_continue_when_their_time_has_come(ours, capsys, every):
-    ours.run(_script(CASES[::every]), as_file=True)
-    assert _logs(capsys.readouterr().out) == _expected(CASES[::every])
+@pytest.fixture
+def virtual(ours):
+    opened = VirtualShell(ours.session)
+    with closing(opened.engine):
+        yield opened
+
+
+@pytest.mark.parametrize("scripts", [20, pytest.param(1000, marks=pytest.mark.long)])
+def test_overlapping_work_keeps_its_order_or_is_refused(virtual, scripts):
+    refused = 0
+    for seed in range(scripts):
+        script = Script(seed, overlaps=True)
+        try:
+            assert virtual.run(script.text, is_piped=seed % 2) == script.order, script.text
+        except ScriptError as error:
+            assert "async, and await its call" in str(error), script.text  # noqa: PT017
+            assert virtual.notes == script.order[: len(virtual.notes)], script.text
+            refused += 1
+    print(f"{refused} of {scripts} were refused")
+    assert refused < scripts * 0.8
+
+
+@pytest.mark.parametrize("scripts", [20, pytest.param(500, marks=pytest.mark.long)])
+def test_a_script_without_overlapping_work_is_never_refused(virtual, scripts):
+    for seed in range(scripts):
+        script = Script(seed, overlaps=False)
+        try:
+            assert virtual.run(script.text, is_piped=seed % 2) == script.order, script.text
+        except ScriptError as error:
+            pytest.fail(f"{error}\n{script.text}")
 
 
 @pytest.mark.external
+@pytest.mark.long
 @pytest.mark.skipif(not MONGOSH.exists(), reason="needs mongosh; run make tools")
-def test_the_orders_are_those_of_mongosh(tmp_path):
-    (tmp_path / "sleeps.js").write_text(_script(CASES))
+def test_the_generated_orders_are_those_of_mongosh(tmp_path):
+    scripts = [Script(seed, overlaps=seed % 3 > 0, unit=200) for seed in range(60)]
+    lines = ["const logs = []"]
+    for script in scripts:  # each starts in a timer, so that all run at once
+        body = f"const note = name => log.push(name)\n{script.text}"
+        lines.append(f"{{ const log = []; logs.push(log); setTimeout(() => {{ {body}\n}}) }}")
+    lines.append(f"sleep({max(one.end for one in scripts) + 2000}); print(JSON.stringify(logs))")
+    (tmp_path / "sleeps.js").write_text("\n".join(lines))
     command = [MONGOSH, "--nodb", "--norc", "--quiet", "--file", tmp_path / "sleeps.js"]
-    result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=120)
-    assert _logs(result.stdout) == _expected(CASES)
+    result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=300)
+    assert _logs(result.stdout) == [[script.order for script in scripts]]
+
+
+COPY, DROP = "note('copy')", "note('drop')"
+SLOW_COPY = f"async function slowCopy() {{ sleep(1000); {COPY} }}\n"
+
+
+@pytest.mark.parametrize("is_piped", [False, True])
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"async function later() {{ sleep(2000); {DROP} }}; later(); {COPY}",
+        f"setTimeout(async () => {{ sleep(2500); {DROP} }}, 100); sleep(600); {COPY}",
+        f"void slowCopy(); void setTimeout(() => [2500].forEach(ms => {{ sleep(ms); {DROP} }}))",
+        f"void setTimeout(() => {DROP}, 3000)\n{COPY}",
+        f"let end; (async () => {{ while (!end) sleep(20); {DROP} }})(); sleep(90); end = !{COPY}",
+    ],
+)
+def test_a_drop_does_not_overtake_a_copy(virtual, text, is_piped):
+    assert virtual.run(SLOW_COPY + text, is_piped=is_piped) == ["copy", "drop"]
+
+
+@pytest.mark.parametrize("is_piped", [False, True])
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("setTimeout(function late() { sleep(2500); DROP }); sleep(600); COPY", "late"),
+        ("async function later() { inner(2000); DROP }; later(); COPY", "inner"),
+        ("async function later() { inner(2000); DROP }; later().then(COPY)", "inner"),
+        ("const f = async () => { inner(9); DROP }; try { f() } finally { COPY }", "inner"),
+        ("const f = async () => { inner(9); DROP }; for (const g of [f, () => COPY]) g()", "inner"),
+        ("[async () => { inner(9); DROP }, () => COPY].forEach(f => f())", "inner"),
+        (
+            "(async () => { await 0; (async () => { inner(9); DROP })() })().then(() => COPY)",
+            "inner",
+        ),
+        ("new Promise(go => { go(); sleep(9); DROP }).then(() => COPY)", "the function that"),
+    ],
+)
+def test_a_refusal_names_the_function_before_it_waits(virtual, text, name, is_piped):
+    with pytest.raises(ScriptError, match=f"make {name}.* async, and await"):
+        virtual.run(PRELUDE + text.replace("COPY", COPY).replace("DROP", DROP), is_piped=is_piped)
+    assert (virtual.now, virtual.notes) == (0, [])
+
+
+@pytest.mark.parametrize(
+    "start", ["slowCopy()", "if (true) { slowCopy() }", "for (_ of [1]) slowCopy()"]
+)
+def test_the_result_of_a_line_or_a_loaded_file_is_awaited(virtual, tmp_path, start):
+    assert virtual.run(f"{SLOW_COPY}{start}\n{DROP}", is_piped=True) == ["copy", "drop"]
+    (tmp_path / "copy.js").write_text(f"{SLOW_COPY}{start}\nvar isStarted = true")
+    assert virtual.run(f"load({json.dumps(str(tmp_path / 'copy.js'))}); {DROP}") == ["copy", "drop"]
+
+
+def test_a_sleep_does_not_delay_a_line_that_waits(virtual):
+    text = f"void setTimeout(() => {{ sleep(2500); {DROP} }}, 5)\n{SLOW_COPY}slowCopy()\nnote(1)"
+    with pytest.raises(ScriptError, match="async, and await"):
+        virtual.run(text, is_piped=True)
+    assert (virtual.now, virtual.notes) == (5, [])
+
+
+def test_callbacks_of_the_shells_methods_may_sleep(virtual):
+    virtual.run(f"{PRELUDE}async function work(d) {{ inner(5); sleep(5); note(d._id) }}")
+    each = "db.c.find().forEach(work); db.c.find().forEach(d => work(d)); note(2)"
+    assert virtual.run(each) == [1, 1, 2]
+    assert virtual.run(f"(async () => {{ {each} }})()\nnote(3)", is_piped=True) == [1, 1, 2, 3]
+    with pytest.raises(ScriptError, match="would delay other work"):
+        virtual.run("setTimeout(() => db.c.find().forEach(async () => sleep(9))); sleep(5)")
+
+
+@pytest.mark.long
+def test_timers_run_while_a_pipe_is_open_and_delay_no_statement(server):
+    streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "bufsize": 1}
+    with subprocess.Popen([*SHELL, server.uri], **streams) as process:
+        for text, answer in (
+            ("void (late = setTimeout(print, 1e6, 0)); void setTimeout(print, 100, 1)", "1"),
+            ("clearTimeout(late); print(2)", "2"),
+        ):
+            process.stdin.write(f"{text}\n")
+            assert process.stdout.readline() == f"{answer}\n"
+    late = ("--eval", "late = setTimeout(print, 1e6)", "--eval", "clearTimeout(late); 3")
+    assert shell(server.uri, *late).stdout == "3\n"
 
 
 def test_a_function_that_sleeps_is_otherwise_unchanged(ours, capsys):
@@ -113,59 +214,3 @@ def test_a_function_that_sleeps_receives_its_arguments(ours, capsys, function, a
     call = f"print(JSON.stringify([f({argument})]))"
     ours.run(f"{PRELUDE}const f = {function}; {call}; setTimeout(() => {call})", as_file=True)
     assert _logs(capsys.readouterr().out) == [[3], [3]]
-
-
-@pytest.mark.parametrize("start", STARTS)
-def test_a_function_that_sleeps_can_return_a_promise(ours, capsys, start):
-    work = """Promise.allSettled([later(1).then(n => n + 1), later(0)])
-      .then(all => print(JSON.stringify(all.map(one => one.value ?? one.reason))))"""
-    source = f"""async function check(n) {{ if (!n) throw "zero"; return n }}
-    function later(n) {{ sleep(1); return check(n) }}
-    {start.replace("WORK", work)}"""
-    ours.run(source, as_file=True)
-    assert _logs(capsys.readouterr().out) == [[2, "zero"]]
-
-
-@pytest.mark.parametrize(
-    "again", ["sleep(40); setTimeout(poll)", "setTimeout(poll, 30); sleep(40)"]
-)
-def test_the_top_level_continues_beside_callbacks_that_poll(ours, capsys, again):
-    source = f"""let polls = 0, isDone = false
-    function poll() {{ if (!isDone && ++polls < 200) {{ {again} }} }}
-    setTimeout(poll); setTimeout(poll, 20)
-    sleep(50); isDone = true; print(JSON.stringify([polls < 200]))"""
-    ours.run(source, as_file=True)
-    assert _logs(capsys.readouterr().out) == [[True]]
-
-
-@pytest.mark.parametrize(
-    ("sleep", "timer", "order"),
-    [(50, 1000, ["sleeper", "top", "timer"]), (1000, 500, ["top", "timer", "sleeper"])],
-)
-def test_the_top_level_waits_for_a_sleeper_but_not_for_a_later_timer(
-    ours, capsys, sleep, timer, order
-):
-    source = f"""const note = name => print(JSON.stringify([name]))
-    Promise.resolve().then(() => {{ sleep({sleep}); note("sleeper") }})
-    setTimeout(note, {timer}, "timer"); sleep(1); note("top")"""
-    ours.run(source, as_file=True)
-    assert _logs(capsys.readouterr().out) == [[name] for name in order]
-
-
-@pytest.mark.parametrize("sleep", ["sleep(900)", "[900].forEach(sleep)"])
-@pytest.mark.parametrize(("of_job", "of_top_level"), [(400, 700), (700, 400)])
-def test_timers_follow_the_top_level_in_their_order(ours, capsys, sleep, of_job, of_top_level):
-    source = f"""const note = name => print(JSON.stringify([name]))
-    Promise.resolve().then(() => {{ setTimeout(note, {of_job}, {of_job}); {sleep} }})
-    setTimeout(note, {of_top_level}, {of_top_level}); sleep(1); note("top")"""
-    ours.run(source, as_file=True)
-    assert _logs(capsys.readouterr().out) == [["top"], [400], [700]]
-
-
-def test_a_blocked_sleeper_is_not_overtaken(ours, capsys):
-    start = "Promise.resolve().then(() => { [MS].forEach(sleep); print('[MS]') })"
-    ours.run(f"{start.replace('MS', '200')}\n{start.replace('MS', '1')}", as_file=True)
-    assert _logs(capsys.readouterr().out) == [[1], [200]]
-    with pytest.raises(ScriptError, match="overlapping calls of sleep"):
-        ours.run(f"for (const n of [1, 2, 3]) {start.replace('MS', '20')}")
-    assert not _logs(capsys.readouterr().out)
