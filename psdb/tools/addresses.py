@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Any, Final
 
@@ -20,6 +21,11 @@ _LOGIN_OPTIONS: Final = (
     "tlsCRLFile",
     "tlsInsecure",
 )
+_WITHOUT_EFFECT: Final = re.compile(
+    r"(?<=[?&])(?:(?:maxIdleTimeMS|waitQueueTimeoutMS)=0|serverSelectionTryOnce=false)(?:&|$)",
+    re.IGNORECASE,
+)
+"""Valid options that PyMongo rejects, with values that state what it does by default."""
 
 
 class Addresses(list[str]):
@@ -53,6 +59,7 @@ def addresses_of(text: str) -> Addresses:
 
 
 def _from_uri(uri: str) -> Addresses:
+    uri = _WITHOUT_EFFECT.sub("", uri).removesuffix("&")
     parts = libraries.uri_parser.parse_uri(uri, normalize=False)
     found = Addresses(parts["nodelist"])
     if parts["fqdn"]:

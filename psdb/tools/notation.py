@@ -43,6 +43,8 @@ _BARE_DATE: Final = re.compile(
     r"|\d{4}-(?:0[1-9]|1[0-2])(?![\d.*/])"
 )
 """A date or a month without its constructor, which JavaScript would calculate."""
+_JOINED: Final = re.compile(r"[-/]\.?\d")
+"""After a bare number, as in `555-1199` or `2025/10`, this may be text as well as arithmetic."""
 _STRING: Final = re.compile(r"""(["'])(?:(?!\1)[^\\\n]|\\.)*\1|`(?:[^`\\]|\\.)*`""")
 _REGEX: Final = re.compile(r"/((?:[^/\\\n\[]|\\.|\[(?:[^\]\\\n]|\\.)*\])+)/([a-z]*)")
 _ESCAPE: Final = re.compile(r"\\(?:u([\da-fA-F]{4})|x([\da-fA-F]{2})|u\{([\da-fA-F]{1,6})\}|(.))")
@@ -197,6 +199,8 @@ class Parser:
             self.fail('write a date as ISODate("2026-01-31"), or arithmetic with spaces')
         number = _NUMBER.match(self._text, self.position)
         if number is not None:
+            if joined := _JOINED.match(self._text, number.end()):
+                self.fail(f"quote this value, or write spaces around {joined[0][0]} to calculate")
             self.position = number.end()
             return self._number(number[0])
         if char == "-":

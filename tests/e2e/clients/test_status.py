@@ -340,3 +340,11 @@ def test_no_lag_without_a_log_and_no_uptime_when_stopped() -> None:
     ]
     _, empty, stopped = asyncio.run(displayed(rows))
     assert empty.keys() == stopped.keys() == {"address", "role"}
+
+
+@pytest.mark.parametrize(
+    "query",
+    ["maxIdleTimeMS=0&appName=a", "appName=a&serverSelectionTryOnce=false&waitQueueTimeoutMS=0"],
+)
+def test_options_that_state_the_drivers_default_are_accepted(query: str) -> None:
+    assert addresses_of(f"mongodb://127.0.0.1/?{query}").options == {"appname": "a"}

@@ -99,5 +99,11 @@ def test_a_misquoted_string_is_refused_with_an_example(text: str) -> None:
 
 
 def test_other_arithmetic_is_calculated() -> None:
-    assert parse("[2025 - 6 - 1, 3600/60/60, '2025-06-01']") == [2018, 1, "2025-06-01"]
-    assert parse("[1024-1, 1000-10*2, 1440/60/24]") == [1023, 980, 1]
+    assert parse("[2025 - 6 - 1, 3600 / 60 / 60, '2025-06-01']") == [2018, 1, "2025-06-01"]
+    assert parse("[24*60*60, 1+2, 1e-3, 5 -1, (6)/2, -4]") == [86400, 3, 0.001, 4, 3, -4]
+
+
+@pytest.mark.parametrize("text", ["555-1199", "2025/10", "1.5/.5", "-1-1", "2*3/4", "+1-555-0100"])
+def test_numbers_that_are_joined_without_spaces_are_ambiguous(text: str) -> None:
+    with pytest.raises(NotationError, match=r"quote this value, or write spaces around [-/]"):
+        parse(f"{{a: {text}}}")
