@@ -8,6 +8,7 @@ from typing import Final
 
 from pymongo.errors import OperationFailure
 
+from psdb.embedded.directory import USER, USER_DATABASE
 from psdb.sync import catalog
 from psdb.sync.deployment import Deployment
 from psdb.sync.errors import SyncError, rejection
@@ -16,6 +17,7 @@ from psdb.sync.job import Job
 from psdb.sync.selection import Selection
 
 _BYPASS_ACTIONS: Final = frozenset({"anyAction", "bypassWriteBlockingMode"})
+_EMBEDDED_OWNER: Final = f"{USER}@{USER_DATABASE} (every client of psdb.open)"
 
 
 def set_write_block(deployment: Deployment, *, blocked: bool) -> None:
@@ -54,8 +56,12 @@ def describe_bypass(source: Deployment) -> str:
 def _bypassing_users(deployment: Deployment) -> list[str] | None:
     """Return the users whose writes the block does not stop, or None if they cannot be listed."""
     is_anonymous = not deployment.admin("connectionStatus")["authInfo"]["authenticatedUsers"]
-    if is_anonymous and "psdb" in deployment.admin("buildInfo"):
+    is_psdb = "psdb" in deployment.admin("buildInfo")
+    if is_anonymous and is_psdb:
         return []  # without access control, nobody has the privilege
+    # `usersInfo` omits the administrator of an embedded server, who is not stored.
+    owner = deployment.admin("hello", saslSupportedMechs=f"{USER_DATABASE}.{USER}")
+    unlisted = [_EMBEDDED_OWNER] if is_psdb and owner.get("saslSupportedMechs") else []
     try:
         names = [
             {"user": user["user"], "db": user["db"]}
@@ -68,8 +74,8 @@ def _bypassing_users(deployment: Deployment) -> list[str] | None:
         ]
     except OperationFailure as error:
         rejection(error)
-        return None
-    return sorted(
+        return [*unlisted, "any with the root or restore role"] if unlisted else None
+    return unlisted + sorted(
         f"{user['user']}@{user['db']}"
         for user in users
         if any(_BYPASS_ACTIONS.intersection(p["actions"]) for p in user["inheritedPrivileges"])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from pymongo import MongoClient
 
+import psdb
 from integration.sync.harness import Sync
 from psdb.testing import ReplicaSet
 from support.errors import code_of
@@ -97,3 +98,24 @@ def test_commit_is_refused_while_a_user_can_bypass_the_block(deployments, tmp_pa
                 assert code_of(app.bypass.c.insert_one, {}) == 371
         finally:
             sync.kill()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_owner", [True, False])
+def test_commit_is_refused_for_an_embedded_source(deployments, tmp_path, is_owner):
+    target, name = deployments("psdb", "target", 1), f"embedded{is_owner}"
+    with psdb.open(tmp_path / "data") as client:
+        client[name].c.insert_one({})
+        uri = client.psdb_uri
+        if not is_owner:
+            roles = ["clusterAdmin", "readAnyDatabase", "userAdminAnyDatabase"]
+            client.admin.command("createUser", "mover", pwd="p", roles=roles)
+            uri = f"mongodb://mover:p@{uri.partition('@')[2]}"
+        sync = Sync(tmp_path / "state", uri, target.uri)
+        sync.copy_and_stop()
+        code, output = sync.run("commit")
+        assert code == 1
+        assert "every client of psdb.open" in output
+        assert "--allowLateWrites" in output
+        if is_owner:
+            assert "rejects writes" not in sync.commit("--allowLateWrites")
