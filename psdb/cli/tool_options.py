@@ -505,7 +505,8 @@ def _add_sync(commands: Any) -> None:
         "stream, and commit does not block the source",
     )
     for name, text in (
-        ("allowUnmatched", "start although an --include, --omit or --mask matches nothing yet"),
+        ("allowUnmatched", "start although a pattern or a field matches nothing yet"),
+        ("allowRenames", "copy the values that a reported rename has exposed"),
         ("allowLateWrites", "commit or reverse although users such as root bypass the write block"),
         ("blockSource", "commit a copy with --mask or --omit, and block the source's writes"),
         ("keepSourceOpen", "commit while the source continues to receive writes"),

@@ -13,7 +13,7 @@ from typing import Any, Final
 from pymongo.errors import PyMongoError
 
 from psdb.cli.messages import error_summary
-from psdb.sync import accounts, pattern_check, reports, write_block
+from psdb.sync import accounts, pattern_check, renames, reports, write_block
 from psdb.sync.deployment import Deployment
 from psdb.sync.errors import SyncError, is_transient
 from psdb.sync.job import (
@@ -43,6 +43,7 @@ from psdb.sync.verification import Verifier
 _NEW: Final = "a new sync"
 _FLAGS: Final = {
     "allowLateWrites": ("commit", "reverse"),
+    "allowRenames": ("resume", "commit"),
     "allowUnmatched": (_NEW, "resume", "verify", "commit"),
     "blockSource": ("commit",),
     "exclude": (_NEW,),
@@ -93,7 +94,7 @@ def _pause(_job: Job, directory: Path, _options: argparse.Namespace) -> int:
 
 def _resume(job: Job, directory: Path, options: argparse.Namespace) -> int:
     write_request(directory, RUN)
-    return _run_job(job, directory, attach=True, allows_unmatched=options.allowUnmatched)
+    return _run_job(job, directory, options)
 
 
 def _commit(job: Job, directory: Path, options: argparse.Namespace) -> int:
@@ -120,7 +121,7 @@ def _commit(job: Job, directory: Path, options: argparse.Namespace) -> int:
     elif request == COMMIT:
         _check_bypass(job)
     write_request(directory, request)
-    return _run_job(job, directory, attach=True, allows_unmatched=options.allowUnmatched)
+    return _run_job(job, directory, options)
 
 
 def _commit_request(options: argparse.Namespace) -> str:
@@ -292,18 +293,18 @@ def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:
     return stored
 
 
-def _run_job(
-    job: Job, directory: Path, *, attach: bool = False, allows_unmatched: bool = False
-) -> int:
-    """Run a job. If another process runs it, fail or, with `attach`, leave the request to it."""
+def _run_job(job: Job, directory: Path, resumption: argparse.Namespace | None = None) -> int:
+    """Run a job. If another process runs it, fail, or leave a `resumption` to that process."""
     with run_lock(directory) as acquired:
         if not acquired:
-            if attach:
+            if resumption:
                 return _wait_for_commit(directory) if read_request(directory) in COMMITS else 0
             raise SyncError("another process is running this sync: see `psdb sync status`")
-        if attach:
+        if resumption:
             job = Job.read(directory)  # the previous process may have saved it since
-        job.patterns_accepted |= allows_unmatched
+            job.patterns_accepted |= resumption.allowUnmatched
+            if resumption.allowRenames:
+                job.accepted_exposures += renames.open_exposures(job, Selection(job))
         if job.phase == COMMITTED:
             print_message("this sync is already committed")
             return 0

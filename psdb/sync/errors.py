@@ -44,6 +44,17 @@ class SyncError(Exception):
     """The sync cannot continue. The message is shown to the user."""
 
 
+class ExposureError(SyncError):
+    """A rename may have moved values out of the reach of `--mask`, `--omit` or `--exclude`."""
+
+    def __init__(self, exposures: list[str]) -> None:
+        super().__init__(
+            "\n".join(exposures) + "\nThose documents were not copied. Start a new sync whose "
+            "--mask, --omit or --exclude has the new name, or copy them with "
+            "`psdb sync resume --allowRenames`"
+        )
+
+
 def is_transient(error: PyMongoError) -> bool:
     """Return whether an error is caused by a failover, a restart or the network."""
     if isinstance(error, OperationFailure):

@@ -21,10 +21,8 @@ _IDLE_POLLS: Final = 8
 _TOKEN_TIME: Final = re.compile("82([0-9A-F]{8})([0-9A-F]{8})")
 """The resume tokens of MongoDB and PSDB begin with their cluster time."""
 _POSITION_LOST: Final = (Code.CHANGE_STREAM_FATAL_ERROR, Code.CHANGE_STREAM_HISTORY_LOST)
-_PIPELINE: Final[list[Document]] = [
-    {"$match": {"ns.db": {"$nin": sorted(INTERNAL_DATABASES)}}},
-    {"$project": {"operationType": 1, "ns": 1, "to": 1, "documentKey": 1, "clusterTime": 1}},
-]
+_OF_USERS: Final = {"ns.db": {"$nin": sorted(INTERNAL_DATABASES)}}
+_FIELDS: Final = ("operationType", "ns", "to", "documentKey", "clusterTime")
 
 
 class EventStream:
@@ -33,12 +31,21 @@ class EventStream:
     Raises SyncError if the deployment has no change streams or its oplog no longer has the token.
     """
 
-    def __init__(self, deployment: Deployment, token: Any, match: Document | None = None) -> None:
+    def __init__(
+        self,
+        deployment: Deployment,
+        token: Any,
+        match: Document | None = None,
+        *,
+        describes_updates: bool = False,
+        await_ms: int = _AWAIT_MS,
+    ) -> None:
         self._idle_polls = 0
+        fields = [*_FIELDS, "updateDescription"] if describes_updates else _FIELDS
         try:
             self._stream = deployment.client.watch(
-                [{"$match": match}, *_PIPELINE] if match else _PIPELINE,
-                max_await_time_ms=_AWAIT_MS,
+                [{"$match": _OF_USERS | (match or {})}, {"$project": dict.fromkeys(fields, 1)}],
+                max_await_time_ms=await_ms,
                 show_expanded_events=True,
                 resume_after=token,
             )
@@ -71,10 +78,18 @@ class EventStream:
 
         An idle stream does not prove that, because a shard may be unreachable.
         """
-        match = _TOKEN_TIME.match(str((self.token or {}).get("_data")))
-        if match is None or moment is None:
+        position = self._time()
+        if position is None or moment is None:
             return self._idle_polls >= _IDLE_POLLS
-        return Timestamp(int(match[1], 16), int(match[2], 16)) > moment
+        return position > moment
+
+    def is_idle_at(self, moment: Timestamp | None) -> bool:
+        """Return whether the last poll found no event after a cluster time."""
+        return self._idle_polls > 0 and moment is not None and self._time() == moment
+
+    def _time(self) -> Timestamp | None:
+        match = _TOKEN_TIME.match(str((self.token or {}).get("_data")))
+        return Timestamp(int(match[1], 16), int(match[2], 16)) if match else None
 
     def close(self) -> None:
         self._stream.close()

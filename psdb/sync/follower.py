@@ -27,13 +27,17 @@ class Follower:
 
     def __init__(self, transfer: Transfer, token: Any) -> None:
         self._transfer = transfer
-        self._stream: EventStream | None = EventStream(transfer.source, token)
+        self._stream: EventStream | None = self._open(token)
         self.token = token or self._stream.token
         self.behind_seconds = 0.0
         self.blocked_at: Timestamp | None = None
         self.late_writes: Counter[str] = Counter()
         # The copy must include the writes that precede the stream, even if not yet committed.
         transfer.source.read_after = transfer.source.admin("ping").get("operationTime")
+
+    def _open(self, token: Any) -> EventStream:
+        transfer = self._transfer
+        return EventStream(transfer.source, token, describes_updates=transfer.job.rewrites_fields)
 
     def close(self) -> None:
         if self._stream is not None:
@@ -47,7 +51,7 @@ class Follower:
     def step(self) -> None:
         """Apply the next batch of events. After an error, the next step reads them again."""
         if self._stream is None:
-            self._stream = EventStream(self._transfer.source, self.token)
+            self._stream = self._open(self.token)
         try:
             self._apply_batch(self._stream)
         except BaseException:
@@ -63,6 +67,7 @@ class Follower:
             if event is None:
                 break
             self._observe(event)
+            transfer.renames.note(event)
             if event["operationType"] not in _DOCUMENT_EVENTS:
                 self._flush(changes)
                 self._apply_ddl(event)
@@ -98,8 +103,6 @@ class Follower:
     def _apply_ddl(self, event: Document) -> None:
         transfer, kind = self._transfer, event["operationType"]
         namespaces = event_namespaces(event)
-        if kind == "rename":
-            transfer.renames.note(event)
         if kind == "dropDatabase":  # views and `system.js` have no drop events of their own
             prefix = f"{namespaces[0]}."
             namespaces = [ns for ns in transfer.job.namespaces() if ns.startswith(prefix)]

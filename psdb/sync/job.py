@@ -2,7 +2,7 @@
 
 | File | Content |
 |---|---|
-| `job.json` | `{psdb: "sync", format: 3, …}` and the fields of `Job`, as Extended JSON |
+| `job.json` | `{psdb: "sync", format: 4, …}` and the fields of `Job`, as Extended JSON |
 | `wanted` | The user's latest request: `run`, `pause`, or one of `COMMITS` |
 | `lock` | Locked by the process that runs the sync |
 
@@ -26,7 +26,7 @@ from bson import DatetimeConversion, json_util
 from psdb.sync.errors import SyncError
 from psdb_world.platforms import system
 
-FORMAT: Final = 3
+FORMAT: Final = 4
 
 RUN: Final = "run"
 PAUSE: Final = "pause"
@@ -86,8 +86,13 @@ class Job:
         patterns_accepted: Whether each pattern has matched, or need not.
         secret: The key for masking.
         outdated_masks: Whether the target holds values masked by the algorithm of format 1.
+        last_rename: The resume token's data of the last event that the next three reflect. It
+        precedes them, so that a concurrent `write` never stores it without its effects.
         former_names: For each renamed collection, the names whose `omit` and `mask` it inherits.
-        last_rename: The resume token's data of the last rename in `former_names`.
+        known_fields: The paths in the first documents of each collection with an `omit` or a
+        `mask`, or None before they are read.
+        exposures: For each collection, the renames that may have exposed protected values in it.
+        accepted_exposures: Those despite which the user has continued.
         uuids: The source's UUID of each namespace, at a time up to which all renames are known.
         phase: `preparing`, `copying`, `following` or `committed`.
         token: The resume token of the source's change stream. After the commit, it marks the
@@ -114,8 +119,11 @@ class Job:
     patterns_accepted: bool = False
     secret: str = field(default_factory=lambda: secrets.token_hex(16))
     outdated_masks: bool = False
-    former_names: dict[str, list[str]] = field(default_factory=dict)
     last_rename: str = ""
+    former_names: dict[str, list[str]] = field(default_factory=dict)
+    known_fields: dict[str, list[str]] | None = None
+    exposures: dict[str, list[str]] = field(default_factory=dict)
+    accepted_exposures: list[str] = field(default_factory=list)
     uuids: dict[str, Any] | None = None
     phase: str = COPYING
     token: Any = None
@@ -172,6 +180,10 @@ class Job:
     @property
     def rewrites_fields(self) -> bool:
         return bool(self.omit or self.mask)
+
+    @property
+    def withholds_values(self) -> bool:
+        return self.rewrites_fields or bool(self.exclude)
 
     def namespaces(self) -> list[str]:
         """Return the namespaces that this sync owns on the target, views last."""

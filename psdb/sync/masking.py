@@ -24,9 +24,10 @@ from typing import Any, Final
 from bson import Binary, Code, DatetimeMS, Decimal128, ObjectId, Regex, Timestamp
 
 from psdb_base.documents.values import DBPointer, RawRegex, Symbol
-from psdb_base.encoding import decimal_bits
+from psdb_base.encoding import bson_codec, decimal_bits
 
 _ROUNDS: Final = 10
+_TRIAL_KEYS: Final = 8
 _CHUNK: Final = 64
 """Strings and binary data are permuted in chunks of this length, to keep the cost linear."""
 _DAY_MS: Final = 86_400_000
@@ -179,6 +180,13 @@ class Masker:
             position = left << half | right
             if position < size and (accept is None or accept(domain[position])):
                 return domain[position]
+
+
+def is_maskable(value: Any) -> bool:
+    """Return whether masking can change a value. One key can map a digit to itself by chance."""
+    original = bson_codec.encode({"": value})
+    masked = (Masker(bytes([key])).mask(value) for key in range(_TRIAL_KEYS))
+    return any(bson_codec.encode({"": one}) != original for one in masked)
 
 
 @cache

@@ -1,7 +1,7 @@
 """A preflight check for patterns that match nothing.
 
-A misspelled `--include` would copy nothing, and a misspelled `--mask` the real values. The source
-is scanned only until each field has been found once.
+A misspelled `--include` would copy nothing, and a misspelled `--mask` or `--exclude` the real
+values. The source is scanned only until each field has been found once.
 """
 
 from __future__ import annotations
@@ -14,10 +14,14 @@ from psdb.sync import catalog
 from psdb.sync.deployment import Deployment
 from psdb.sync.errors import SyncError
 from psdb.sync.job import Job
+from psdb.sync.masking import is_maskable
 from psdb.sync.selection import Rule, Selection
 from psdb_base.encoding import bson_codec
 
 _FORM: Final = "a namespace is written as DATABASE.COLLECTION, as in 'shop.*'"
+_UNCHANGED: Final = (
+    "matches only booleans, null or other values that masking does not change; use --omit"
+)
 
 
 def require_matches(source: Deployment, job: Job) -> None:
@@ -41,9 +45,11 @@ def unmatched(source: Deployment, job: Job) -> Iterator[str]:
     for pattern in job.include:
         if not any(fnmatchcase(ns, pattern) for ns in selected):
             yield f"--include '{pattern}' matches no collection that is copied; {_FORM}"
-    for pattern in job.exclude:  # it may name what does not exist, but must be able to match
+    for pattern in job.exclude:
         if not set(".*?[").intersection(pattern):
             yield f"--exclude '{pattern}' cannot match any collection; {_FORM}"
+        elif not set("*?[").intersection(pattern) and pattern not in is_view:
+            yield f"--exclude '{pattern}' matches no collection; names are case-sensitive"
     for rule in selection.rules:
         collections = [ns for ns in selected if not is_view[ns] and rule in selection.rules_for(ns)]
         if not collections:
@@ -57,7 +63,7 @@ def _field_problem(source: Deployment, rule: Rule, collections: list[str]) -> st
     for ns in collections:
         for document in source.find(ns):
             for value in rule.values(bson_codec.decode(bytes(document.raw))):
-                if rule.flag == "--omit" or not isinstance(value, bool):
+                if rule.flag == "--omit" or is_maskable(value):
                     return None
-                problem = "matches only booleans, which masking does not change; use --omit"
+                problem = _UNCHANGED
     return problem

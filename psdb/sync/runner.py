@@ -16,7 +16,7 @@ from psdb.cli.messages import error_summary
 from psdb.sync import accounts, catalog, pattern_check, type_probe
 from psdb.sync.cutover import Cutover
 from psdb.sync.deployment import Deployment
-from psdb.sync.errors import CreationError, SyncError, is_transient, rejection
+from psdb.sync.errors import CreationError, ExposureError, SyncError, is_transient, rejection
 from psdb.sync.follower import Follower
 from psdb.sync.job import (
     COMMIT_STOPPED,
@@ -61,6 +61,10 @@ class Runner:
             job.token = self._follower.token
         try:
             self._check_patterns()
+            if job.known_fields is None:
+                # A sync of format 3 has copied the fields that the source had before any rename.
+                side = transfer.target if job.namespaces() else transfer.source
+                self._retry(partial(transfer.renames.sample_fields, side))
             if job.uuids is None:
                 self._retry(transfer.renames.survey)
             if job.views is None or job.outdated_masks:
@@ -72,6 +76,9 @@ class Runner:
             with ThreadPoolExecutor(_COPY_THREADS, thread_name_prefix="copy") as pool:
                 try:
                     self._work(pool)
+                except ExposureError as error:
+                    self._cancel_commit(error)
+                    raise
                 finally:
                     transfer.stopped = True
                     transfer.unpaused.set()
@@ -199,14 +206,19 @@ class Runner:
         try:
             job.outcome = cutover.run()
         except (PyMongoError, SyncError) as error:
-            job.outcome = [error_summary(error)]
-            self._save()
-            write_request(self._directory, RUN)
+            self._cancel_commit(error)
             raise
         job.phase = COMMITTED
         self._save()
         for line in job.outcome:
             print_message(line)
+
+    def _cancel_commit(self, error: Exception) -> None:
+        """Give the reason to a `commit` that waits, and do not commit at the next start."""
+        if self._job.once or read_request(self._directory) in COMMITS:
+            self._job.outcome = [error_summary(error)]
+            self._save()
+            write_request(self._directory, RUN)
 
     def _retry[T](self, operation: Callable[[], T]) -> T:
         """Run an idempotent operation until it ends without a transient error."""

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from fnmatch import fnmatchcase
-from typing import Any, Final, NamedTuple, Self
+from typing import Any, NamedTuple, Self
 
 from psdb.sync.errors import SyncError
 from psdb.sync.job import Job
 from psdb.sync.masking import Masker
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-
-_RENAME_COPY: Final = re.compile(r"[^.]+\.tmp\w+\.renameCollection")
-"""A rename across databases fills such a collection, and reports no earlier name."""
 
 
 class Rule(NamedTuple):
@@ -58,22 +54,17 @@ class Selection:
     def includes(self, ns: str) -> bool:
         return (
             any(fnmatchcase(ns, pattern) for pattern in self._job.include or ["*"])
-            and not any(fnmatchcase(ns, pattern) for pattern in self._job.exclude)
+            and not self.excludes(ns)
             and ns not in self._job.left_out
         )
+
+    def excludes(self, ns: str) -> bool:
+        return any(fnmatchcase(ns, pattern) for pattern in self._job.exclude)
 
     def rules_for(self, ns: str) -> list[Rule]:
         """Return the rules that match a collection's name, or a name that it had earlier."""
         names = [ns, *self._job.former_names.get(ns, [])]
-        rules = [r for r in self.rules if any(fnmatchcase(name, r.pattern) for name in names)]
-        if rules != self.rules and any(map(_RENAME_COPY.fullmatch, names)):
-            rule = next(rule for rule in self.rules if rule not in rules)
-            raise SyncError(
-                f"{ns} was renamed from another database, and {rule} may have applied to it "
-                "there. Its documents were not copied: drop it on the source and resume, or start "
-                "a new sync"
-            )
-        return rules
+        return [r for r in self.rules if any(fnmatchcase(name, r.pattern) for name in names)]
 
     def is_masked(self, ns: str) -> bool:
         return bool(self._paths("--mask", ns))

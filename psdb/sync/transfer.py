@@ -83,7 +83,7 @@ class Transfer:
         self.target = target
         self.job = job
         self.selection = Selection(job)
-        self.renames = Renames(source, job)
+        self.renames = Renames(source, job, self.selection)
         self.unpaused = threading.Event()
         self.unpaused.set()
         self.stopped = False
@@ -336,7 +336,7 @@ class Transfer:
         """Write documents, and return the `_id`s of those rejected with DuplicateKey (11000)."""
         if not documents:
             return []
-        self.renames.catch_up(ns)
+        self.renames.check(ns, documents)
         raws = [self.selection.rewrite(ns, bytes(document.raw)) for document in documents]
         options = {"ordered": False, "bypassDocumentValidation": True}
         errors = self.target.write(

@@ -27,7 +27,8 @@ def start_masked(pair):
 def test_a_pattern_that_matches_nothing_copies_nothing(make_pair):
     pair = make_pair("psdb-psdb")
     db, name = pair.source, pair.source.name
-    db.accounts.insert_many([{"cards": ["4111"], "ill": True}, {"iban": IBAN}])
+    db.accounts.insert_many([{"cards": ["4111"], "ill": True}, {"iban": IBAN, "ill": None}])
+    db.accounts.insert_one({"health": {"asthma": True, "others": [False, None]}})
     db.create_collection("view", viewOn="accounts", pipeline=[])
     for flag, pattern, cause in (
         ("--include", name, "matches no collection"),
@@ -38,6 +39,8 @@ def test_a_pattern_that_matches_nothing_copies_nothing(make_pair):
         ("--mask", "*:IBAN", "matches no field"),
         ("--omit", "*:iban.x", "matches no field"),
         ("--mask", "*:ill", "only booleans"),
+        ("--mask", "*:health", "only booleans"),
+        ("--exclude", f"{name}.acounts", "matches no collection"),
         ("--mask", "*:cards.0", "by its position"),
     ):
         code, output = pair.sync.run(*pair.sync.arguments, flag, pattern)
@@ -63,7 +66,8 @@ def test_a_pattern_can_name_data_that_arrives_later(make_pair):
 def store_in_format_2(sync, **changes):
     path = sync.directory / "job.json"
     job = json.loads(path.read_text()) | {"format": 2} | changes
-    for name in ("former_names", "has_blocked_source", "last_rename", "patterns_accepted", "uuids"):
+    later = "accepted_exposures exposures former_names has_blocked_source known_fields last_rename"
+    for name in (*later.split(), "patterns_accepted", "uuids"):
         del job[name]
     path.write_text(json.dumps(job))
 
@@ -114,7 +118,9 @@ def test_rules_follow_a_rename_and_no_real_value_is_ever_written(pair, is_runnin
         db.accounts.insert_one({"_id": 2, "iban": IBAN, "pin": 1234})
         db.accounts.rename("second")
         db.unrelated.insert_one({"iban": "public"})
-        pair.sync.commit("--keepSourceOpen")
+        pair.sync.process.wait(60)
+        assert "hidden is excluded" in pair.sync.run("commit", "--keepSourceOpen")[1]
+        pair.sync.commit("--keepSourceOpen", "--allowRenames")
         pair.target.end.insert_one({})
         while (event := written.next())["ns"]["coll"] != "end":
             assert IBAN not in str(event)
