@@ -66,6 +66,7 @@ def virtual(ours):
 
 
 @pytest.mark.parametrize("scripts", [20, pytest.param(1000, marks=pytest.mark.long)])
+@pytest.mark.timeout(900)
 def test_overlapping_work_keeps_its_order_or_is_refused(virtual, scripts):
     refused = 0
     for seed in range(scripts):
@@ -81,6 +82,7 @@ def test_overlapping_work_keeps_its_order_or_is_refused(virtual, scripts):
 
 
 @pytest.mark.parametrize("scripts", [20, pytest.param(500, marks=pytest.mark.long)])
+@pytest.mark.timeout(900)
 def test_a_script_without_overlapping_work_is_never_refused(virtual, scripts):
     for seed in range(scripts):
         script = Script(seed, overlaps=False)

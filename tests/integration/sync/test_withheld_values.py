@@ -67,6 +67,7 @@ def change(rng, db, numbers):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
+@pytest.mark.timeout(600)
 def test_no_generated_history_copies_a_withheld_value(pair, seed):
     rng, numbers, sync = random.Random(seed), count(10_000), pair.sync
     prepare(pair, rng.choice((3, 2500)))
