@@ -279,7 +279,7 @@ def _add_dashboard(commands: Any) -> None:
 
 
 def _add_undo(commands: Any) -> None:
-    parser = _add_tool(commands, "undo", "reverse a delete, update or drop, and keep later writes")
+    parser = _add_tool(commands, "undo", "reverse a command or a script, and keep later writes")
     parser.add_argument(
         "name",
         nargs="?",
@@ -295,14 +295,36 @@ def _add_undo(commands: Any) -> None:
         "(default: psdb-data)",
     )
     listing = parser.add_argument_group("without NAME")
-    _add_journal_filters(listing, "single updates, and transactions")
+    _add_journal_filters(listing, "single updates, and transactions", ("insert", "ttl"))
     listing.add_argument(
         "--last",
         type=int,
         metavar="N",
         help="list this many operations, or with 0 all (default: 20)",
     )
-    undoing = parser.add_argument_group("with NAME")
+    ranging = parser.add_argument_group("instead of NAME")
+    ranging.add_argument(
+        "--since",
+        type=parse_limit,
+        metavar="TIME",
+        help="reverse all writes to each --namespace from this time on, or those of each "
+        "--operation; a cluster time from the list, or an ISO 8601 time (UTC by default)",
+    )
+    ranging.add_argument(
+        "--until",
+        type=parse_limit,
+        metavar="TIME",
+        help="the first time that --since does not include (default: now)",
+    )
+    undoing = parser.add_argument_group("with NAME or --since")
+    undoing.add_argument(
+        "--ignoreField",
+        action="append",
+        default=[],
+        metavar="PATH",
+        help="leave this field as it is, so that later writes to it are no conflict; may be "
+        "repeated",
+    )
     undoing.add_argument(
         "-y", "--yes", action="store_true", default=None, help="do not ask for confirmation"
     )
@@ -416,12 +438,13 @@ def _add_repair_and_journal(commands: Any) -> None:
     _add_journal_filters(journal, "only transactions")
 
 
-def _add_journal_filters(parser: Any, omitted: str) -> None:
+def _add_journal_filters(parser: Any, omitted: str, more_kinds: tuple[str, ...] = ()) -> None:
+    kinds = ("delete", "drop", "dropDatabase", "dropIndexes", "renameCollection", "update")
     parser.add_argument(
         "--operation",
         action="append",
         default=[],
-        choices=("delete", "drop", "dropDatabase", "dropIndexes", "renameCollection", "update"),
+        choices=sorted((*kinds, *more_kinds)),
         help="list only this kind of operation; may be repeated",
     )
     parser.add_argument(

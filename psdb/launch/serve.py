@@ -30,6 +30,7 @@ from psdb.launch import (
     metrics,
     roster,
     secured_directory,
+    server_file,
 )
 from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
@@ -278,7 +279,7 @@ async def _serve(
         await servers.stop()
         return EXIT_CANNOT_LISTEN
     servers.set_address(options, port)
-    with _keeping_roster(options, world.disk):
+    with _keeping_roster(options, world.disk), _publishing(options, servers, port):
         for one in of_temporary_space(front, front.host):
             log.warning(7100073, "The server needs attention", cause=one.cause, remedy=one.remedy)
         _announce(log, options, port)
@@ -320,6 +321,18 @@ def _keeping_roster(options: argparse.Namespace, disk: Disk) -> AbstractContextM
     dbpath = Path(options.dbpath)
     names = data_directory.member_names(dbpath, "one process")
     return roster.keeping(dbpath, names, disk if disk.is_read_only else None)
+
+
+def _publishing(
+    options: argparse.Namespace, servers: _Servers, port: int
+) -> AbstractContextManager[None]:
+    """Tell the tools where the server of the directory is. An embedded server has its own file."""
+    if options.command == "router" or hasattr(options, "detached"):
+        return nullcontext()
+    members: list[Any] = servers.nodes[1:] or servers.nodes
+    directories = [Path(member.storage.dbpath) for member in members]
+    process_id = str(servers.nodes[0].process_id)
+    return server_file.published(directories, listen_addresses(options), port, process_id)
 
 
 async def _host(

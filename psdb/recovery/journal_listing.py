@@ -197,6 +197,10 @@ class Survey(Struct, frozen=True):
     on_read: Callable[[int], None] = lambda _: None
 
 
+def log_name(source: Source) -> str:
+    return source.set_name or source.member_id or source.path
+
+
 class MemberLog:
     """The retained log of one member, which is read once here and again for its operations.
 
@@ -207,9 +211,10 @@ class MemberLog:
 
     Attributes:
         name: That of its replica set, or else the id of its server.
+        first_source: The member that has its first entry.
         start: The position before its first entry.
         first_at, first_ms: The times of that entry.
-        continued: The names of the commands that have more than one entry.
+        continued: The number of entries with each value of `command`.
         changes: The drops and renames that it coordinates, if it is a config server.
         reached, kept: See `Survey`.
         gap: The reason why it cannot be read to its end.
@@ -217,11 +222,12 @@ class MemberLog:
 
     def __init__(self, source: Source, earlier: MemberLog | None, survey: Survey) -> None:
         self.source, self._earlier, self._on_read = source, earlier, survey.on_read
-        self.name = source.set_name or source.member_id or source.path
+        self.name = log_name(source)
+        self.first_source: Source = earlier.first_source if earlier else source
         self.start: Position = earlier.start if earlier else source.start or START
         self.reached: list[Position] = []
         self.kept: list[bytes] = []
-        self.continued: set[bytes] = set()
+        self.continued: Counter[bytes] = Counter()
         self.first_at, self.first_ms, self.gap = 0, 0, ""
         self.end: Position = START
         self.size, self._last = 0, b""
@@ -238,7 +244,7 @@ class MemberLog:
             if entry_index(line) in indexes:
                 self.reached.append(history.position_at(line))
             if name := commands.command_of(line):
-                self.continued.add(name)
+                self.continued[name] += 1
             yield line
         self.end, self._last = history.position_at(line) if line else START, line
 
@@ -247,6 +253,10 @@ class MemberLog:
             yield from self._read()
         except StorageDamagedError as error:
             self.gap = error.message
+
+    @property
+    def last_times(self) -> tuple[int, int]:
+        return entry_times(self._last) if self._last else (0, 0)
 
     def lines(self) -> Iterator[bytes]:
         return repeated_pass(self._read(), self.size, self._last)

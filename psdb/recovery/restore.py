@@ -25,7 +25,7 @@ from psdb.launch import secured_directory
 from psdb.launch.data_directory import CONFIG, DISK, DirectoryError
 from psdb.launch.key_file import write_key
 from psdb.launch.shape import Shape
-from psdb.recovery import backup_files, replay, restored_layout, start_commands
+from psdb.recovery import backup_files, replay, restore_origin, restored_layout, start_commands
 from psdb.recovery.journals import Entries, Source, sources_in
 from psdb.recovery.new_cluster import NewCluster, Placement
 from psdb.recovery.new_config import seed_of
@@ -38,6 +38,7 @@ from psdb_store.files import manifest as manifests
 from psdb_store.files import restored_set, secured_mark
 from psdb_store.files.inventory import JOURNAL, RESTORING, Inventory
 from psdb_store.log.hard_state import HardState
+from psdb_store.log.segments import Position
 from psdb_store.options import StoreOptions
 from psdb_world.files import ownership
 from psdb_world.files.file_lock import lock_file
@@ -209,7 +210,7 @@ class Restore:
                 backup_files.copy_checkpoint(self._disk, member, self._world, dbpath, progress)
             backup_files.extend_journal(member, self._later.get(name, ()), self._world, dbpath)
             documents = await self._apply_log(name, dbpath)
-            self._restart_log(dbpath)
+            self._restart_log(dbpath, None if self._later.get(name) else member.journal.end)
             if config is not None and self._initiates:
                 restored_set.write(self._world.disk, dbpath, config)
             where = f", for {host}" if host and self._initiates else ""
@@ -242,12 +243,14 @@ class Restore:
         finally:
             await engine.close()
 
-    def _restart_log(self, dbpath: str) -> None:
+    def _restart_log(self, dbpath: str, backup_end: Position | None) -> None:
         """Remove the checkpointed log, whose configurations new members would otherwise receive."""
         backup_files.clear(self._world.disk, f"{dbpath}/{JOURNAL}")
         manifest = manifests.read_manifest(self._world.disk, dbpath)
         entry_format = manifests.entry_format_of(manifest)
         backup_files.write_journal(self._world, dbpath, manifest, entry_format, ())
+        origin = restore_origin.Origin(manifests.position_of(manifest), backup_end)
+        restore_origin.write(self._world.disk, dbpath, origin)
 
 
 def _has_member_names(stored: dict[str, Inventory]) -> bool:

@@ -77,7 +77,8 @@ class Passthrough:
     """Builds and sends the subrequests of one client command.
 
     Args:
-        name: Identifies the command in the whole cluster.
+        name: Identifies the command in the whole cluster. It begins with a cluster time that
+            precedes all log entries of the command.
 
     Attributes:
         connection: The client's connection; a shard in this process runs requests on its behalf.
@@ -112,7 +113,8 @@ class Passthrough:
         node, op = request.node, request.op
         op.forwarded = False
         CHECK.set(op.on_steps)
-        return cls(request, pin_snapshot_time(request, node.clock), f"{node.process_id}-{op.opid}")
+        name = f"{node.clock.number:016x}{node.process_id.binary[-4:].hex()}-{op.opid}"
+        return cls(request, pin_snapshot_time(request, node.clock), name)
 
     def with_original_let(self) -> Document:
         """Return `body` with the client's `let`, which is a part of the query's shape."""

@@ -1,6 +1,8 @@
 """Deployments of each kind for the tests of `psdb undo`, and the command itself."""
 
+import re
 from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
 from itertools import count
 
 from bson import json_util
@@ -13,6 +15,7 @@ from psdb_base.encoding import bson_codec
 from support.backup_kit import good
 from support.backup_kit import psdb as tool
 from support.servers import Server
+from support.waiting import wait_until
 
 _FLAGS = {
     "one process": (),
@@ -20,6 +23,7 @@ _FLAGS = {
     "two shards": ("--shards", "2"),
 }
 _DATABASES = count()
+_ROW = re.compile(r"\d|--since")
 
 
 class Deployment:
@@ -33,7 +37,7 @@ class Deployment:
     def rows(self, db, *flags):
         """Return the listed operations of a database, each as a list of its columns."""
         listing = good("undo", "--dbpath", str(self.path), "--namespace", db.name, *flags)
-        return [line.split() for line in listing.splitlines() if line[0].isdigit()]
+        return [line.split() for line in listing.splitlines() if _ROW.match(line)]
 
     def last(self, db):
         return self.rows(db, "--minDocuments", "1")[-1][0]
@@ -45,6 +49,12 @@ class Deployment:
     def undone(self, name, *flags):
         code, said = self.undo(name, *flags)
         assert code == 0, said
+        return said
+
+    def undone_but(self, shortfall, name, *flags):
+        """Undo something that cannot return entirely."""
+        code, said = self.undo(name, *flags)
+        assert (code, shortfall in said) == (1, True), said
         return said
 
     def reported(self, name):
@@ -69,6 +79,43 @@ def deployed(path, topology, *flags, **login):
         if topology == "two shards":
             client.admin.command("balancerStop")
         yield Deployment(path, topology, client, server.uri)
+
+
+def moment():
+    """Return a wall time after all earlier writes, and before all later ones."""
+    limit = datetime.now(UTC) + timedelta(milliseconds=1)
+    wait_until(lambda: datetime.now(UTC) > limit + timedelta(milliseconds=1), "the clock advances")
+    return limit.isoformat(timespec="milliseconds")
+
+
+def interrupt(monkeypatch, module, name, calls):
+    """Make a function act as if the user pressed Ctrl-C after some of its calls."""
+    original, left = getattr(module, name), iter(range(calls - 1))
+
+    def interrupting(*arguments):
+        result = original(*arguments)
+        if next(left, None) is None:
+            monkeypatch.undo()
+            raise KeyboardInterrupt
+        return result
+
+    monkeypatch.setattr(module, name, interrupting)
+
+
+def trim(site, *members):
+    """Write until some members have trimmed all that their journals have now."""
+    newest = [max(member.glob("journal/*.jsonl")) for member in members or [site.path]]
+    while any(path.exists() for path in newest):
+        site.client.filler.o.insert_one({"text": "x" * 4_200_000})
+        site.client.admin.command("fsync")
+
+
+def move_primary(db):
+    """Move a database to the other one of two shards."""
+    primary = db.client.config.databases.find_one(db.name)["primary"]
+    db.client.admin.command(
+        "movePrimary", db.name, to="shard1" if primary == "shard0" else "shard0"
+    )
 
 
 def stored(collection):

@@ -31,6 +31,7 @@ from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.mongodb_versions import LATEST
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_base.undo_marks import mark_in
 from psdb_query.context import Moment
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_server import dispatch
@@ -585,6 +586,7 @@ async def _handle_and_learn(node: FastPathNode, connection: Connection, message:
         or message.generic is None
         or not body.keys() <= _GENERIC.union((name,), *_FIELDS[name])
         or not _has_ordinary_concerns(message.generic)
+        or mark_in(body.get("comment"))  # the fast path does not log the mark of an undo
         or (
             node.enforces_auth
             and connection.account is None

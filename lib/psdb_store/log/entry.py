@@ -23,6 +23,7 @@ After the checksum (see `lines` and `segments`) an entry has these fields, in th
 | `images` | the versions of a document that complete the result; see `retry_images` |
 | `commitTime` | `commit` only: the commit timestamp, earlier than `time` if it was prepared |
 | `undecided` | time of the oldest earlier `prepare` that is still undecided, if any |
+| `undo` | what an undo has reversed with this write or `prepare`; see `psdb_base.undo_marks` |
 | `command` | the client command that the entry continues; see `commands` |
 | `previous` | hash of the previous entry's line |
 

@@ -10,7 +10,7 @@ large commit first computes its `ChangeSet` in slices (`compute_commit`).
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from itertools import repeat
 from typing import Any, Final, Self
 
@@ -22,6 +22,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable, uninterrupted
 from psdb_base.scheduling.scheduler import Release, awaited
+from psdb_store.log.commands import LoggedCommand
 from psdb_store.log.entry import SessionPart
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.records.change_set import ATTEMPTS_MAX, ChangeSet
@@ -85,9 +86,11 @@ class Transaction(RowWriter):
         steps: The staged writes, in order.
         has_large_steps: Whether it has staged a large document.
         made: The collections that it created, by namespace.
+        undo_mark: If it belongs to an undo, the mark for the entry that commits or prepares it.
         time: Always None: unlike a snapshot read, it adds no `atClusterTime` to replies.
     """
 
+    undo_mark = ""
     time = None
     is_prepared = False
 
@@ -320,7 +323,8 @@ class Transaction(RowWriter):
             self.check()
             try:
                 self._check_names()
-                index = self._writer.append_commit(lsid, txn_number, self._writes(), by)
+                with self._marked():
+                    index = self._writer.append_commit(lsid, txn_number, self._writes(), by)
                 self.is_committed = True
                 return index
             finally:
@@ -376,7 +380,7 @@ class Transaction(RowWriter):
             index = self._writer.end
             if self.steps:
                 at = self._writer.transaction_time(len(self._times))
-                with WriteUnit(self._writer, by, at=at) as unit:
+                with self._marked(), WriteUnit(self._writer, by, at=at) as unit:
                     unit.apply(self._changes(computed))
                     unit.statement(OUTCOME, {"committed": True})
                     index = unit.commit(lsid=lsid, txn_number=txn_number)
@@ -403,10 +407,14 @@ class Transaction(RowWriter):
             self._check_names()
             writes = self._writes()
             session = SessionPart(lsid, txn_number, [])
-            self.prepared = self._writer.append_prepare(session, writes, by)
+            with self._marked():
+                self.prepared = self._writer.append_prepare(session, writes, by)
             return self.prepared
         finally:
             self.end()
+
+    def _marked(self) -> AbstractContextManager[object]:
+        return LoggedCommand(undo_mark=self.undo_mark) if self.undo_mark else nullcontext()
 
     def _check_names(self) -> None:
         """Raise WriteConflict (112) if a created namespace was also created concurrently."""

@@ -1,4 +1,4 @@
-"""`psdb undo`, which reverses one command or transaction. Start with `command`."""
+"""`psdb undo`, which reverses a command or a range of writes. Start with `command`."""
 
 from typing import TYPE_CHECKING
 

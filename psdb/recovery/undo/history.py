@@ -1,155 +1,147 @@
-"""The versions of some records in one log, replayed from their inserts or from a backup.
+"""Collects the writes to the documents of a mistake, from its beginning to the end of the logs.
 
-A delete logs only the key, and an update only a diff, so an earlier version has to be recomputed.
-One log suffices even after a migration, because the recipient logs each copy as an insert.
-
-An engine would replay every collection, and build its indexes. Here the effects on the wanted
-records are copied to a temporary table, which returns them record by record. Memory thus holds one
-document at a time.
+The mistake names its records. A later write can be to another record with the same `_id`: a new
+insert, or the copy that a migration, a resharding or a rebuilding has made. Such a copy is no write
+itself, but the replay of later ones starts from it.
 """
 
 from __future__ import annotations
 
-import sqlite3
-from collections.abc import Container, Iterable, Iterator, Mapping
-from contextlib import closing
-from itertools import groupby
-from operator import itemgetter
-from typing import Final, NamedTuple
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from itertools import count
+from typing import Final
 
-import orjson
-from msgspec import Raw, Struct, json
+from msgspec import msgpack
 
+from psdb.cli.progress import Progress
 from psdb.recovery.journal_listing import MemberLog
-from psdb_base.encoding.bson_codec import decode, encode
-from psdb_store.files.document_json import read_document
-from psdb_store.log.record_effects import with_diff
+from psdb.recovery.undo.changes import Changes, Step
+from psdb.recovery.undo.entries import Entry
+from psdb.recovery.undo.lineage import Part, is_staging
+from psdb.recovery.undo.mistake import Mistake
+from psdb.recovery.undo.replay import Replay
+from psdb.recovery.undo.selection import REBUILDING
 from psdb_store.log.segments import entry_index
-from psdb_store.log.spans import span_of
 from psdb_store.repair.salvage import Salvage
 
-type Wanted = Mapping[bytes, Container[int] | None]
-"""Record ids by the UUID of their collection. None stands for all records."""
-type _Row = tuple[bytes, int, int, bytes, str, str, bytes, bytes, bytes, bytes]
-_ABSENT: Final = Raw(b"")
+_decode_note: Final = msgpack.Decoder(tuple[str, bytes, Step]).decode
+_NO_STEP: Final = b""
 
 
-class _Effect(Struct, gc=False):
-    """An effect whose documents are not parsed; see `psdb_store.log.entry`."""
-
-    op: str
-    ui: str
-    rid: int = 0
-    o: Raw = _ABSENT
-    diff: Raw = _ABSENT
-    before: Raw = _ABSENT
-    k: Raw = _ABSENT
-    by: str = ""
-    operation: int = 0
-
-
-class _Entry(Struct, gc=False):
-    index: int
-    kind: str
-    effects: list[_Effect]
-    by: str = ""
-
-
-_parse: Final = json.Decoder(_Entry).decode
-
-
-class Step(NamedTuple):
-    """One effect on a record.
-
-    Attributes:
-        entry: The index of its entry. A record of the backup begins with an insert at index 0.
-        order: Sorts the effects of one command as it made them, also across shards.
-        key: The logged document key as JSON; empty for the insert into an unsharded collection.
-        before, after: The record as BSON. None if it does not exist, or its history is unknown.
-    """
-
-    entry: int
-    order: bytes
-    op: str
-    by: str
-    key: bytes
-    before: bytes | None
-    after: bytes | None
-
-
-def temporary_database() -> sqlite3.Connection:
-    """Return a database that moves to an unnamed file when it outgrows 32 MiB of memory."""
-    database = sqlite3.connect("")
-    database.executescript(
-        "PRAGMA page_size = 32768; PRAGMA cache_size = 1024; PRAGMA journal_mode = OFF"
-    )
-    return database
-
-
-def replay(
-    log: MemberLog, base: Salvage | None, wanted: Wanted, renamed: Mapping[bytes, bytes], end: int
-) -> Iterator[tuple[bytes, Iterator[Step]]]:
-    """Yield the collection and the steps of each wanted record, in natural order.
+class History:
+    """Adds the steps in the logs to `changes`.
 
     Args:
-        base: The state of a backup that the log continues.
-        renamed: The wanted UUIDs by the earlier ones that a rename has replaced.
-        end: The index of the last entry to replay.
+        identities: The documents of interest, by the present name of their collection.
+        bases: The states of a backup, by the logs that continue them.
+
+    Attributes:
+        partly_selected: The selected transactions that have other writes too.
+        has_moves: Some document of these collections has changed shards since the mistake.
     """
-    uuids = {uuid: uuid for uuid in wanted} | dict(renamed)
-    with closing(temporary_database()) as table:
-        table.execute("CREATE TABLE effects (uuid, rid, idx, ord, op, by, key, old, new, diff)")
-        insert = "INSERT INTO effects VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
-        if base is not None:
-            table.executemany(insert, _backed_up(base, wanted, uuids))
-        table.executemany(insert, _logged(log, base.index if base else 0, end, wanted, uuids))
-        table.execute("CREATE INDEX by_record ON effects (uuid, rid)")
-        rows = table.execute("SELECT * FROM effects ORDER BY uuid, rid, rowid")
-        for (uuid, _), effects in groupby(rows, itemgetter(0, 1)):
-            yield uuid, _steps(effects)
 
+    def __init__(
+        self,
+        mistake: Mistake,
+        identities: Mapping[str, set[bytes]],
+        bases: Mapping[MemberLog, Salvage],
+        changes: Changes,
+    ) -> None:
+        self._mistake, self._identities, self._changes = mistake, identities, changes
+        self._bases, self._lineage = bases, mistake.lineage
+        self._replay = Replay()
+        self._numbers: defaultdict[Part, int] = defaultdict(count().__next__)
+        self._wanted = defaultdict(set, {part: set(rids) for part, rids in mistake.records.items()})
+        self._prepared_marks: dict[str, str] = {}
+        self._sequence = count()
+        self.partly_selected: set[str] = set()
+        self.has_moves = False
+        for log, base in bases.items():
+            for uuid in list(base.records):
+                if rids := self._wanted.get(part := self._lineage.part(log, uuid, base.index + 1)):
+                    self._replay.add_backup(self._numbers[part], base, [uuid], rids)
 
-def _backed_up(base: Salvage, wanted: Wanted, uuids: Mapping[bytes, bytes]) -> Iterator[_Row]:
-    for stored, uuid in uuids.items():
-        records, rids = base.records[stored], wanted[uuid]
-        for rid in records:
-            if rids is None or rid in rids:
-                yield uuid, rid, 0, b"", "i", "", b"", b"", records[rid], b""
+    def close(self) -> None:
+        self._replay.close()
 
-
-def _logged(
-    log: MemberLog, start: int, end: int, wanted: Wanted, uuids: Mapping[bytes, bytes]
-) -> Iterator[_Row]:
-    by_text = {stored.hex(): uuid for stored, uuid in uuids.items()}
-    number = 0
-    for line in log.lines():
-        if (index := entry_index(line)) > end:
-            return
-        if index <= start or (entry := _parse(line)).kind == "prepare":
-            continue
-        at = 0
-        for one in entry.effects:
-            if (uuid := by_text.get(one.ui)) is None or one.op == "c":
+    def read(self, log: MemberLog, lines: Iterable[bytes]) -> None:
+        """Take the next entries of a log."""
+        start = self._bases[log].index if log in self._bases else 0
+        for line in lines:
+            if entry_index(line) <= start:
                 continue
-            if (rids := wanted[uuid]) is None or one.rid in rids:
-                at, number = at or span_of(line).first, number + 1
-                order = ((one.operation or at) << 64 | number).to_bytes(16)
-                texts = bytes(one.k), bytes(one.before), bytes(one.o), bytes(one.diff)
-                yield uuid, one.rid, index, order, one.op, one.by or entry.by, *texts
+            entry = Entry(log, line)
+            if entry.kind == "prepare":  # the decision may come from another primary
+                if entry.mark:
+                    self._prepared_marks[entry.digest] = entry.mark
+                continue
+            if entry.kind == "commit":
+                entry.mark = entry.mark or self._prepared_marks.get(entry.digest, "")
+            self._add(entry)
 
+    def _add(self, entry: Entry) -> None:
+        mistake, ui, collection = self._mistake, "", ""
+        is_own = entry.is_transaction and entry.digest in mistake.transactions
+        is_recent = entry.span.last >= mistake.start
+        for position, effect in enumerate(entry.effects):
+            if effect.op == "c":
+                continue
+            if is_own and not (effect.ns.startswith("config.") or mistake.selects(entry, position)):
+                self.partly_selected.add(entry.digest)
+            if effect.ui != ui:
+                uuid = bytes.fromhex(ui := effect.ui)
+                collection = self._lineage.collection(uuid, effect.ns, entry.span.first)
+                part = self._lineage.part(entry.log, uuid, entry.index)
+            if collection not in self._identities or uuid in mistake.drops:
+                continue
+            is_move = entry.is_move(effect)
+            self.has_moves |= is_move and is_recent
+            if effect.rid not in self._wanted[part]:
+                # A migration can copy a document before the mistake, and commit after it.
+                if (
+                    not (is_recent or is_move)
+                    or effect.identity not in self._identities[collection]
+                ):
+                    continue
+                self._wanted[part].add(effect.rid)
+            step = self._step(entry, position) if is_recent else None
+            note = msgpack.encode((collection, effect.identity, step)) if step else _NO_STEP
+            self._replay.add(self._numbers[part], effect, note)
 
-def _steps(effects: Iterable[_Row]) -> Iterator[Step]:
-    version: bytes | None = None
-    for _, _, index, order, op, by, key, pre_image, whole, diff in effects:
-        before = _bson(pre_image) if pre_image else version
-        if whole:
-            version = _bson(whole) if index else whole
-        elif diff and before is not None:
-            version = encode(with_diff(decode(before), orjson.loads(diff)))
-        else:
-            version = None
-        yield Step(index, order, op, by, key, before, version)
+    def _step(self, entry: Entry, position: int) -> Step | None:
+        effect, mistake, mark = entry.effects[position], self._mistake, entry.mark
+        if mark == REBUILDING or is_staging(effect.ns):
+            # For the undo of the drop, that is the reversal. For any other it is a copy.
+            if not mistake.drops or entry.is_move(effect):
+                return None
+            mark = mistake.selection.mark
+        elif not entry.is_write(effect):
+            return None
+        return Step(
+            entry.write(position),
+            (entry.written_at(position) << 64 | next(self._sequence)).to_bytes(16),
+            entry.log.name,
+            mistake.selects(entry, position),
+            entry.is_transaction,
+            mark,
+            bytes(effect.k),
+        )
 
+    def replay(self, progress: Progress) -> None:
+        """Compute the steps of the entries that were read since the last call."""
+        for _, transitions in progress.over(self._replay.records()):
+            held: tuple[str, bytes, Step] | None = None
+            for note, before, after in transitions:
+                if note:
+                    if held is not None:
+                        self._store(*held, is_last=False)
+                    held = _decode_note(note)
+                    held[2].before, held[2].after = before, after
+            if held is not None:
+                self._store(*held, is_last=True)
 
-def _bson(text: bytes) -> bytes:
-    return read_document(orjson.loads(text), text.count(b'{"$'))[0]
+    def _store(self, collection: str, identity: bytes, step: Step, *, is_last: bool) -> None:
+        if not step.is_selected:
+            step.condense(is_last=is_last)
+        self._changes.add(collection, identity, step)

@@ -1,201 +1,203 @@
-"""The command that is to be undone: its entries in the logs, and what they have changed."""
+"""What is to be undone: the selected entries in the logs, and what they have changed."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Final
 
-from msgspec import Struct, field
-
-from psdb.recovery.catalog_log import CATALOG_CHANGES, outermost
-from psdb.recovery.journal_listing import AUTOMATIC, Command, MemberLog, Operation, command_name
+from psdb.recovery.catalog_log import CATALOG_CHANGES, END_OF_TIME, outermost
+from psdb.recovery.journal_listing import Command, MemberLog, Operation, command_name
+from psdb.recovery.undo.entries import Entry, RawEffect
+from psdb.recovery.undo.lineage import (
+    CATALOG_EFFECT,
+    CatalogEffect,
+    Lineage,
+    Part,
+    catalog_effects,
+    is_temporary,
+)
+from psdb.recovery.undo.selection import OneCommand, Selection, TimeRange, digest_of
 from psdb_base.collection_definitions import is_copied
-from psdb_base.documents.values import Document
 from psdb_server.arguments.namespaces import OUT_PREFIX
-from psdb_store.log.entry import Effect, LogEntry
+from psdb_store.log import commands
 from psdb_store.log.history import entry_times
-from psdb_store.log.segments import START
-
-_CATALOG_EFFECT: Final = b'{"op":"c"'
-_STAGING: Final = f"{OUT_PREFIX}undo."
-"""As a part of `$out`, even a time series can be renamed, and the listing omits the name."""
-
-
-def staging_namespace(ns: str, uuid: bytes) -> str:
-    """Return the name under which an undo rebuilds a dropped collection."""
-    return f"{ns.partition('.')[0]}.{_STAGING}{uuid.hex()}"
-
-
-def is_staging(ns: str) -> bool:
-    return ns.partition(".")[2].startswith(_STAGING)
-
-
-class CatalogEffect(Struct, frozen=True):
-    """A catalog change in one log.
-
-    Attributes:
-        moved_to: If it drops the original of a rename that copied it, the name of the copy.
-    """
-
-    log: MemberLog
-    index: int
-    at: int
-    effect: Effect
-    moved_to: str = ""
-
-    @property
-    def change(self) -> Document:
-        return self.effect.document or {}
-
-    @property
-    def verb(self) -> str:
-        return next(iter(self.change))
-
-
-class Part(Struct):
-    """What the command has changed in one log.
-
-    Attributes:
-        indexes: Those of its entries.
-        records: The ids of the records that it wrote, by the UUID of their collection.
-    """
-
-    indexes: set[int] = field(default_factory=set)
-    records: defaultdict[bytes, set[int]] = field(default_factory=lambda: defaultdict(set))
+from psdb_store.log.spans import span_of
 
 
 class Mistake:
-    """Reads the logs once, for the entries of one operation and for all catalog changes.
+    """Reads the logs once, for the selected entries and for all catalog changes.
 
-    Raises ValueError if the operation cannot be undone.
+    Raises ValueError if they cannot be undone. A collection is identified by its present name.
 
     Attributes:
-        written: The names of the collections whose documents it changed, by UUID.
-        drops: Its drops on each shard, by the UUID of the collection.
+        operation: The command, unless a range of time is selected.
+        written: The former names of the collections whose documents it changed.
+        identities: The sort keys of the `_id` of those documents, by collection.
+        records: Their record ids.
+        transactions: The commit times of its transactions, by their digests.
+        prepared: Those of them that may span shards.
+        drops: The command's drops on each shard, by the UUID of the collection.
         dropped_indexes: Its drops of indexes, by the UUID of the collection and the index's name.
-        catalog: The catalog changes of all commands, oldest first.
-        is_partial: A log has been trimmed since the command began, and may lack some of it.
+        first_indexes: The index of its first entry in each log that has one.
+        start: The cluster time of its first effect.
+        began: A cluster time that precedes even the entries of the command that are trimmed.
+        may_span_shards: The command may have entries in any log.
     """
 
-    def __init__(self, logs: Sequence[MemberLog], operation: Operation) -> None:
-        self.operation = operation
-        self.parts: defaultdict[MemberLog, Part] = defaultdict(Part)
-        self.written: dict[bytes, str] = {}
+    def __init__(self, logs: Sequence[MemberLog], subject: Operation | TimeRange) -> None:
+        self.operation = subject if isinstance(subject, Operation) else None
+        self.selection: Selection = (
+            OneCommand(digest_of(subject.command)) if isinstance(subject, Operation) else subject
+        )
+        self.written: dict[str, str] = {}
+        self.identities: defaultdict[str, set[bytes]] = defaultdict(set)
+        self.records: defaultdict[Part, set[int]] = defaultdict(set)
+        self.transactions: dict[str, int] = {}
+        self.prepared: set[str] = set()
         self.drops: dict[bytes, list[CatalogEffect]] = {}
         self.dropped_indexes: dict[tuple[bytes, str], CatalogEffect] = {}
-        self.catalog: list[CatalogEffect] = []
-        self.is_transaction = False
-        self.is_partial = any(map(self._may_lack_entries, logs))
-        self._logs = logs
+        self.first_indexes: dict[MemberLog, int] = {}
+        self.start = self.began = END_OF_TIME
+        # `$out` and some renames also write documents, but only to the copy that they publish.
+        self._is_catalog_change = bool(self.operation and self.operation.name in CATALOG_CHANGES)
+        self.may_span_shards = self._is_catalog_change
         self._coordinated = [change for log in logs for change in log.changes]
+        self._catalog: list[CatalogEffect] = []
+        self._runs: list[_Run] = []
         for log in logs:
             self._read(log)
-        self.catalog.sort(key=lambda one: one.at)
+        self.lineage = Lineage(self._catalog, self._coordinated)
+        self._resolve_runs()
         self.drops = {uuid: some for uuid, some in self.drops.items() if _is_user_data(some)}
-        if not (self.written or self.drops or self.dropped_indexes):
+        if self.operation and not (self.written or self.drops or self.dropped_indexes):
             raise ValueError(
-                f"that {operation.name} has destroyed nothing that an undo restores. System "
+                f"that {self.operation.name} has destroyed nothing that an undo restores. System "
                 "collections are excluded, and another rename reverses a rename"
             )
 
-    def _may_lack_entries(self, log: MemberLog) -> bool:
-        kind, mark, scope = self.operation.command
-        if kind != "local":
-            return log.start != START and log.first_at > self.operation.at
-        seconds, increment = map(int, mark.split(b":"))
-        return scope == log.name and log.first_at > (seconds << 32 | increment)
+    def selects(self, entry: Entry, position: int) -> bool:
+        """Return whether an effect is one of the writes to reverse."""
+        is_write = not self._is_catalog_change and entry.is_write(entry.effects[position])
+        return is_write and self.selection.includes(entry.write(position))
 
-    def has_continued(self) -> bool:
-        """Return whether the command has logged more, as it does if it outlives its client."""
-        return any(
-            Command.of_entry(entry := LogEntry.parse(line), log) == self.operation.command
-            and bool(entry.effects)
-            for log in self._logs
-            for line in filter(self._is_marked, log.later_lines())
+    def is_continued_by(self, log: MemberLog, line: bytes) -> bool:
+        """Return whether a later entry belongs to it. A command can outlive its client."""
+        if not self._may_select(line):
+            return False
+        entry = Entry(log, line)
+        return any(self.selects(entry, position) for position in range(len(entry.effects)))
+
+    def drops_in_range(self) -> list[CatalogEffect]:
+        """Return the drops of collections and indexes in a range that is not narrowed."""
+        if not isinstance(chosen := self.selection, TimeRange) or chosen.kinds:
+            return []
+        return [
+            one
+            for one in self.lineage.effects
+            if chosen.has_time(one.at, one.wall_ms) and chosen.has_namespace(one.effect.ns)
+            if not (one.is_automatic or one.moved_to or is_temporary(one.effect.ns))
+            if one.verb == "dropIndexes" or self.lineage.is_drop(one)
+        ]
+
+    def _may_select(self, line: bytes) -> bool:
+        if self.operation is not None:
+            mark = self.operation.command.mark
+            return mark in line or mark == command_name(line)
+        assert isinstance(self.selection, TimeRange)
+        at, wall_ms = entry_times(line)
+        is_late = self.selection.until.excludes(span_of(line).first, wall_ms)
+        return self.selection.since.excludes(at, wall_ms) and (
+            not is_late or b'"commitTime"' in line
         )
 
-    def _is_marked(self, line: bytes) -> bool:
-        mark = self.operation.command.mark
-        return mark in line or mark == command_name(line)
-
     def _read(self, log: MemberLog) -> None:
-        command, is_undecided = self.operation.command, False
+        undecided: set[str] = set()
         for line in log.lines():
-            if not self._is_marked(line) and _CATALOG_EFFECT not in line:
-                continue
-            entry = LogEntry.parse(line)
-            is_own = Command.of_entry(entry, log) == command
-            if is_own:
-                is_undecided = entry.kind == "prepare"
-            if entry.kind != "prepare":
-                self._add(log, entry, is_own=is_own)
-        if is_undecided:
+            entry = Entry(log, line) if self._may_select(line) else None
+            if entry is not None and entry.kind != "prepare":
+                self._add_writes(entry)
+            if CATALOG_EFFECT in line:
+                is_own = entry is not None and entry.digest == self.selection.mark
+                for one in catalog_effects(log, line):
+                    self._add_catalog_effect(one, is_own=is_own)
+            if entry is not None and entry.kind == "prepare":
+                if any(self.selects(entry, position) for position in range(len(entry.effects))):
+                    undecided.add(entry.digest)
+            elif undecided and (b'"kind":"commit"' in line or b'"kind":"abort"' in line):
+                undecided.discard(Entry(log, line).digest)
+        if undecided:
             raise ValueError(
-                f"{log.source.path} has not logged the commit of that transaction; repeat the "
-                "command when its server has"
+                f"{log.source.path} has not logged the commit of a selected transaction; repeat "
+                "the command when its server has"
             )
 
-    def _add(self, log: MemberLog, entry: LogEntry, *, is_own: bool) -> None:
-        # `$out` and some renames also write documents, but only to the copy that they publish.
-        moved_to, is_write = "", self.operation.name not in CATALOG_CHANGES
-        for effect in entry.effects:
-            if effect.op == "c":
-                one = CatalogEffect(log, entry.index, entry_times(entry.line)[0], effect, moved_to)
-                moved_to = one.change["to"] if one.verb == "renameCollection" else moved_to
-                self._add_catalog_effect(one, is_own=is_own)
-            elif is_own and is_write and effect.by not in AUTOMATIC:
-                _check_writable(effect)
-                self.written[effect.uuid] = effect.ns
-                self.parts[log].indexes.add(entry.index)
-                self.parts[log].records[effect.uuid].add(effect.rid)
-                self.is_transaction |= entry.kind == "commit" or effect.by == "commitTransaction"
+    def _add_writes(self, entry: Entry) -> None:
+        runs: dict[str, _Run] = {}
+        for position, effect in enumerate(entry.effects):
+            if self.selects(entry, position):
+                if effect.ui not in runs:
+                    _check_writable(effect)
+                    runs[effect.ui] = _Run(entry, effect)
+                runs[effect.ui].add(effect)
+                self.start = min(self.start, entry.written_at(position))
+        if not runs:
+            return
+        self._runs += runs.values()
+        self.first_indexes.setdefault(entry.log, entry.index)
+        self.began = min(self.began, commands.began_by(name := command_name(entry.line)))
+        self.may_span_shards |= entry.kind == "commit" or not commands.is_local(name)
+        if entry.is_transaction:
+            self.transactions[entry.digest] = entry.span.last
+        if entry.kind == "commit":
+            self.began = min(self.began, entry.span.last)
+            self.prepared.add(entry.digest)
+
+    def _resolve_runs(self) -> None:
+        """Assign the documents to their collections, now that all catalog changes are known."""
+        while self._runs:
+            run = self._runs.pop()
+            collection = self.lineage.collection(run.uuid, run.ns, run.at)
+            self.written.setdefault(collection, run.ns)
+            self.identities[collection].update(run.identities)
+            self.records[self.lineage.part(run.log, run.uuid, run.index)].update(run.rids)
 
     def _add_catalog_effect(self, one: CatalogEffect, *, is_own: bool) -> None:
-        self.catalog.append(one)
+        self._catalog.append(one)
+        if self.operation is None:
+            return
         if change := outermost(self._coordinated, one.at, one.effect.ns):
             is_own = Command.of_change(change) == self.operation.command
         if is_own and one.verb == "drop" and not one.moved_to:
             self.drops.setdefault(one.effect.uuid, []).append(one)
-            self.parts[one.log].indexes.add(one.index)
         elif is_own and one.verb == "dropIndexes":
-            self.dropped_indexes[one.effect.uuid, one.change["index"]] = one
-
-    def last_creation(self, ns: str) -> CatalogEffect | None:
-        found = (one for one in reversed(self.catalog) if one.effect.ns == ns)
-        return next((one for one in found if one.verb == "create"), None)
-
-    def present_name(self, ns: str, since: int) -> str:
-        """Return the name that a collection has now, given the one that it had at a cluster time.
-
-        If it has been dropped, that is its staging name, until an undo of the drop renames it. The
-        UUID cannot be followed instead, because that undo and a resharding both assign another.
-        """
-        for one in self.catalog:
-            if one.at >= since and one.effect.ns == ns and one.effect.by not in AUTOMATIC:
-                if one.verb == "renameCollection":
-                    ns = one.change["to"]
-                elif one.verb == "drop" and not (is_staging(ns) or self._has_migrated(one)):
-                    ns = one.moved_to or staging_namespace(ns, one.effect.uuid)
-        return ns
-
-    def _has_migrated(self, drop: CatalogEffect) -> bool:
-        """Return whether another shard keeps the collection, as after a `movePrimary`.
-
-        Under `--mongodb-version 7.0`, that logs the drop of the original as a client's.
-        """
-        last_verbs = {
-            one.log: one.verb
-            for one in self.catalog
-            if one.at < drop.at and one.effect.uuid == drop.effect.uuid and one.log is not drop.log
-        }
-        is_kept = any(verb != "drop" for verb in last_verbs.values())
-        return is_kept and not outermost(self._coordinated, drop.at, drop.effect.ns)
+            key = one.effect.uuid, one.change["index"]
+            if key not in self.dropped_indexes or self.dropped_indexes[key].at < one.at:
+                self.dropped_indexes[key] = one
+        else:
+            return
+        self.first_indexes.setdefault(one.log, one.index)
+        self.start, self.began = min(self.start, one.at), min(self.began, one.at)
 
 
-def _check_writable(effect: Effect) -> None:
+class _Run:
+    """The selected writes of one entry to one collection."""
+
+    __slots__ = ("at", "identities", "index", "log", "ns", "rids", "uuid")
+
+    def __init__(self, entry: Entry, first: RawEffect) -> None:
+        self.log, self.index, self.at = entry.log, entry.index, entry.span.first
+        self.uuid, self.ns = bytes.fromhex(first.ui), first.ns
+        self.rids: list[int] = []
+        self.identities: list[bytes] = []
+
+    def add(self, effect: RawEffect) -> None:
+        self.rids.append(effect.rid)
+        self.identities.append(effect.identity)
+
+
+def _check_writable(effect: RawEffect) -> None:
     db, _, name = effect.ns.partition(".")
-    if effect.is_of_series:
+    if effect.series:
         raise ValueError(f"writes to the time series {effect.ns} cannot be undone")
     if name.startswith("system.") or db in ("config", "local"):
         raise ValueError(f"writes to the system collection {effect.ns} cannot be undone")
@@ -205,6 +207,4 @@ def _is_user_data(drops: list[CatalogEffect]) -> bool:
     """Exclude system collections, and the empty parts that a failed migration has left."""
     name = drops[0].change["drop"]
     is_wanted = is_copied({"name": name}) and not name.startswith(OUT_PREFIX)
-    return is_wanted and any(
-        one.effect.by not in AUTOMATIC or one.change.get("count") for one in drops
-    )
+    return is_wanted and any(not one.is_automatic or one.change.get("count") for one in drops)

@@ -1,4 +1,4 @@
-"""The names of the operations that can be undone: their listing, and the search for one.
+"""The names of the operations that can be undone, and the search for one.
 
 A name is `SECONDS-INCREMENT-DIGEST`. Two shards can log different commands at one cluster time, so
 the digest identifies the command. A name does not depend on later entries, or on the member whose
@@ -13,12 +13,9 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final
 
-from psdb.cli.columns import columns
-from psdb.cli.messages import print_line
 from psdb.recovery import journal_listing
-from psdb.recovery.journal_listing import Filter, MemberLog, Operation
-from psdb.recovery.orphans import may_concern_orphans
-from psdb.recovery.times import Limit, parse_limit, wall_text
+from psdb.recovery.journal_listing import MemberLog, Operation
+from psdb.recovery.times import Limit, parse_limit
 from psdb_store.log.history import entry_times
 from psdb_store.log.segments import is_catalog
 from psdb_store.log.spans import span_of
@@ -30,37 +27,6 @@ _COMMIT_TIME: Final = b'"commitTime":{"$timestamp":{"t":%d,"i":%d}}'
 def name_of(operation: Operation) -> str:
     digest = blake2b(repr(tuple(operation.command)).encode(), digest_size=3).hexdigest()
     return f"{operation.at >> 32}-{operation.at & 0xFFFFFFFF}-{digest}"
-
-
-def listed(logs: Sequence[MemberLog], wanted: Filter) -> list[Operation]:
-    """Return the operations that match a filter and may have destroyed something, oldest first."""
-    if wanted.documents_min is not None and wanted.documents_min <= 1:
-        found = journal_listing.operations_among(
-            logs, lambda log: filter(_may_destroy, log.lines())
-        )
-    else:
-        found = journal_listing.operations_in(logs)
-    return [
-        one
-        for one in found
-        if wanted.matches(one) and wanted.is_large(one) and not one.is_approximate
-        if any(name != "renameCollection" for name, _ in one.changes)
-    ]
-
-
-def _may_destroy(line: bytes) -> bool:
-    changes_records = b'{"op":"u"' in line or b'{"op":"d"' in line
-    return changes_records or is_catalog(line) or may_concern_orphans(line)
-
-
-def print_table(operations: Sequence[Operation]) -> None:
-    rows = [
-        (name_of(one), wall_text(one.wall_ms), one.name, one.documents or "", one.namespace_text)
-        for one in operations
-    ]
-    head = ("name", "time", "operation", "documents", "namespace")
-    for line in columns(head, rows, align="<", truncate=False):
-        print_line(line)
 
 
 def time_in(name: str) -> Limit:

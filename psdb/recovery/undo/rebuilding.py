@@ -1,4 +1,4 @@
-"""The return of dropped collections, views and indexes.
+"""The return of dropped collections and views.
 
 A collection is rebuilt under a staging name that follows from its old UUID, and then renamed. It
 therefore appears at once with its documents and indexes, and an application that has taken its name
@@ -8,7 +8,8 @@ exists, and the journal shows whether one has been renamed.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from itertools import count
 from typing import Any, Final
 
@@ -16,33 +17,54 @@ from msgspec.structs import replace
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure, WriteError
 
-from psdb.cli.messages import error_summary
 from psdb.recovery.undo import targets, writer
-from psdb.recovery.undo.losses import Change, Dropped
-from psdb.recovery.undo.mistake import Mistake, is_staging, staging_namespace
-from psdb.recovery.undo.report import Report, shell_command
+from psdb.recovery.undo.changes import Change
+from psdb.recovery.undo.definitions import (
+    Completion,
+    run_command,
+    sharding_command,
+    with_search_indexes,
+    without_expiry,
+)
+from psdb.recovery.undo.drops import Dropped
+from psdb.recovery.undo.lineage import CatalogEffect, Lineage, is_staging, staging_namespace
+from psdb.recovery.undo.report import Report
 from psdb.recovery.undo.reversal import Reversal
+from psdb.recovery.undo.selection import REBUILDING
 from psdb.recovery.undo.targets import Target
 from psdb_base import collection_definitions as definitions
-from psdb_base.collection_definitions import STORED_FUNCTIONS, Definition
+from psdb_base.collection_definitions import STORED_FUNCTIONS
 from psdb_base.documents.values import Document
-from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code
 from psdb_store.records.collection import split_options
 
-_EXPIRY: Final = "expireAfterSeconds"
+_BUCKET_PARTS: Final = {".files": ".chunks", ".chunks": ".files"}
+
+
+def rebuildings(
+    client: MongoClient[Any], lineage: Lineage, dropped: Sequence[Dropped]
+) -> list[Rebuilding]:
+    """Return one for each collection, with the two of each GridFS bucket linked."""
+    found = {one.ns: Rebuilding(client, lineage, one) for one in dropped}
+    for ns, one in found.items():
+        for own, other in _BUCKET_PARTS.items():
+            if ns.endswith(own):
+                one.partner = found.get(ns.removesuffix(own) + other)
+    return list(found.values())
 
 
 class Rebuilding:
     """The return of one collection or view.
 
     Attributes:
-        returned_as: Its present name if an earlier undo has completed it, and otherwise empty.
+        returned_as: Its present name if an undo has published it, and otherwise empty.
+        partner: The other collection of its GridFS bucket, which must get a matching name.
     """
 
-    def __init__(self, client: MongoClient[Any], mistake: Mistake, dropped: Dropped) -> None:
-        self._client, self.dropped = client, dropped
+    def __init__(self, client: MongoClient[Any], lineage: Lineage, dropped: Dropped) -> None:
+        self._client, self._lineage, self.dropped = client, lineage, dropped
         self._db, _, self._name = dropped.ns.partition(".")
+        self.partner: Rebuilding | None = None
         options, search = split_options(dropped.options or {})
         options = {name: value for name, value in options.items() if name != "temp"}
         row = {"name": self._name, "options": options}
@@ -54,89 +76,104 @@ class Rebuilding:
             ],
         )
         staging = staging_namespace(dropped.ns, dropped.uuid)
-        self._staging = Target(staging, targets.may_skip_validation(client, staging))
-        created = mistake.last_creation(staging)
-        present = mistake.present_name(staging, created.at if created else dropped.at)
+        skips_validation = targets.may_skip_validation(client, staging)
+        self._staging = Target(staging, skips_validation, is_staging=True)
+        created = lineage.last_creation(staging)
         # Without the backup, an earlier undo did not know the options. Few can be added later.
-        has_options = bool(_without_expiry(self._definition).options)
+        has_options = bool(without_expiry(self._definition).options)
         self._starts_anew = bool(has_options and created and not created.change["options"])
-        self.returned_as = "" if present == staging or self._starts_anew else present
+        is_pending = dropped.collection == staging or self._starts_anew
+        self.returned_as = "" if is_pending else dropped.collection
         if self._definition.is_view:
             self.returned_as = self.free_name() if self._is_taken(self.free_name()) else ""
 
     @property
-    def indexes(self) -> list[Document]:
-        return list(self._definition.indexes.values())
-
-    @property
-    def can_be_completed(self) -> bool:
-        """Whether it has returned, and can still receive what only a backup has."""
+    def target(self) -> Target | None:
+        """The published collection, if its documents can be compared and completed."""
+        if self._name == STORED_FUNCTIONS:  # no rename may have that target, so they are merged
+            return Target(self.dropped.ns)
         is_keyed = self._definition.has_change_events and not self._definition.is_capped
-        return is_keyed and bool(self.returned_as) and not is_staging(self.returned_as)
+        return (
+            targets.existing(self._client, self.returned_as)
+            if is_keyed and self.returned_as
+            else None
+        )
+
+    def completion(self) -> Completion:
+        """Return what the published collection lacks of its definition."""
+        later = self._lineage.changes_of(self.returned_as, self.dropped.at)
+        return self._completion(later)
+
+    def _completion(self, later: list[CatalogEffect]) -> Completion:
+        ns, own = self.returned_as, self.dropped.ns
+        completion = Completion(self._client, ns, later)
+        if is_staging(ns):
+            completion.shortfalls.append(f"{own} has returned, but was dropped again; undo that")
+        elif not (self._definition.is_view or self._name == STORED_FUNCTIONS):
+            completion.want_definition(
+                self._definition, has_options=self.dropped.options is not None
+            )
+            if self.dropped.sharding is not None:
+                completion.want_sharding(self.dropped.sharding)
+        if ns != own and not is_staging(ns):
+            completion.shortfalls.append(f"{own} has returned as {ns}, and not under its own name")
+        return completion
 
     def free_name(self) -> str:
-        """Return the collection's own name, or else the first unused one that extends it.
+        """Return the collection's own name, or else the first unused one that extends it."""
+        partner = self.partner
+        if partner is not None and partner.returned_as:
+            suffix = partner.dropped.ns[partner.dropped.ns.rindex(".") :]
+            ns = partner.returned_as.removesuffix(suffix) + _BUCKET_PARTS[suffix]
+            if partner.returned_as.endswith(suffix) and self._is_free(ns):
+                return ns
+        together = [self] if partner is None or partner.returned_as else [self, partner]
+        numbers = (n for n in count() if all(one._is_free(one._numbered(n)) for one in together))  # noqa: SLF001
+        return self._numbered(next(numbers))
 
-        The name of an equal view counts as unused, because that view is all that there was.
-        """
-        if self._name == STORED_FUNCTIONS:  # they work under no other name, and are merged
-            return self.dropped.ns
-        for number in count():
-            ns = (
-                f"{self.dropped.ns}_restored{number if number > 1 else ''}"
-                if number
-                else self.dropped.ns
-            )
-            found = targets.look_up(self._client, ns)
-            if found is None or (found.is_view and found.options == self._definition.options):
-                break
-        return ns
+    def _numbered(self, number: int) -> str:
+        ns = self.dropped.ns
+        end = ns.rindex(".") if self.partner else len(ns)
+        return f"{ns[:end]}_restored{number if number > 1 else ''}{ns[end:]}" if number else ns
+
+    def _is_free(self, ns: str) -> bool:
+        """The name of an equal view counts as free, because that view is all that there was."""
+        found = targets.look_up(self._client, ns)
+        return found is None or (found.is_view and found.options == self._definition.options)
 
     def _is_taken(self, ns: str) -> bool:
         return targets.look_up(self._client, ns) is not None
 
     def describe(self) -> str:
-        ns = self.dropped.ns
-        if is_staging(self.returned_as):
-            return f"{ns}: has already returned, and was dropped again"
-        if self.returned_as:
-            return f"{ns}: has already returned as {self.returned_as}"
+        """Say how a collection that is not published yet would return."""
         if self.dropped.options is None:
             extent = "without its options and older indexes, which have no history"
         elif self._definition.is_view:
             extent = "as a view"
         else:
-            extent = (
-                "with its options and indexes"
-                + ", but without expiry" * self._definition.has_expiry
-            )
-        other = self.free_name()
+            extent = "with its options and indexes"
+            extent += ", but without expiry" * self._definition.has_expiry
+        ns, other = self.dropped.ns, self.free_name()
         return f"{ns}: returns {extent}" + f"; its name is in use, so it becomes {other}" * (
             other != ns
         )
 
     def run(self, changes: Iterable[Change], report: Report) -> None:
         if self._definition.is_view:
-            ns = self.free_name()
-            self._run({"create": ns.partition(".")[2], **self._definition.options})
-        elif self._name == STORED_FUNCTIONS:  # no rename may have that target
-            ns = self.dropped.ns
-            self._fill(Target(ns), changes, report)
+            self.returned_as = self.free_name()
+            self._run({"create": self.returned_as.partition(".")[2], **self._definition.options})
         else:
-            failures = self._complete(self._build(changes, report))
-            ns = self._publish()
-            for db, command, reason in failures:
-                name = ns if db == "admin" else ns.partition(".")[2]
-                final = command | {next(iter(command)): name}
-                report.fail(f"{reason}; this has failed: {shell_command(db, final)}")
-        report.note(f"{self.dropped.ns} has returned" + f" as {ns}" * (ns != self.dropped.ns))
-        expiring = _expiry_commands(replace(self._definition, name=ns.partition(".")[2]))
-        for command in expiring:
-            report.note(_expiry_note(self._db, command))
+            for db, command in self._build(changes, report):
+                with suppress(OperationFailure):  # the completion repeats it, and reports it
+                    run_command(self._client, db, command)
+            self.returned_as = self._publish()
+        if self.returned_as == self.dropped.ns:
+            report.note(f"{self.dropped.ns} has returned")
+        self._completion([]).run(report)
 
     def _build(self, changes: Iterable[Change], report: Report) -> list[tuple[str, Document]]:
         """Create and fill the staging collection. Return the commands that remain, by database."""
-        wanted = replace(_without_expiry(self._definition), name=self._staging.name)
+        wanted = replace(without_expiry(self._definition), name=self._staging.name)
         # A capped collection exceeds its limits after they were lowered, until the next insert.
         loading = definitions.without_eviction(wanted) if wanted.is_capped else wanted
         if self._starts_anew or wanted.is_time_series:  # measurements have no key to continue by
@@ -148,50 +185,31 @@ class Rebuilding:
         if wanted.is_time_series:
             self._append(changes, report)
         else:
-            self._fill(self._staging, changes, report)
-        altering = definitions.alter_commands(wanted, self._with_search(present, loading))
-        commands = [(self._db, command) for command in altering]
-        if self.dropped.sharding is not None:
-            command = {"shardCollection": self._staging.ns, **self.dropped.sharding}
-            simple = {"collation": {"locale": "simple"}} if "collation" in wanted.options else {}
-            commands.append(("admin", command | simple))
+            filling = writer.Writer(
+                self._client, {self.dropped.collection: self._staging}, REBUILDING
+            )
+            filling.undo(changes, report.add, may_cycle=False)
+        present = with_search_indexes(self._client, self._db, present, loading)
+        commands = [(self._db, one) for one in definitions.alter_commands(wanted, present)]
+        if (sharding := self.dropped.sharding) is not None:
+            commands.append(("admin", sharding_command(self._staging.ns, sharding, wanted)))
         return commands
 
-    def _complete(self, commands: list[tuple[str, Document]]) -> list[tuple[str, Document, str]]:
-        """Run commands that the documents can do without. Return those that fail, and why."""
-        failures = []
-        for db, command in commands:
-            try:
-                _run(self._client, db, command)
-            except OperationFailure as error:
-                failures.append((db, command, error_summary(error)))
-        return failures
-
-    def _with_search(self, present: Definition, wanted: Definition) -> Definition:
-        """Add the search indexes that an interrupted undo may have created."""
-        if not wanted.search_indexes:
-            return present
-        collection = self._client[self._db][present.name]
-        return definitions.with_search_indexes(present, map(dict, collection.list_search_indexes()))
-
-    def _fill(self, target: Target, changes: Iterable[Change], report: Report) -> None:
-        filling = writer.Writer(self._client, {self.dropped.uuid: target})
-        filling.undo_each(changes, report.add, may_cycle=False)
-
     def _append(self, changes: Iterable[Change], report: Report) -> None:
+        skips_validation = self._staging.skips_validation
+        options = writer.write_options(REBUILDING, "insert", skips_validation=skips_validation)
         for batch in writer.batches(changes):
             raws = [one.before for one in batch if one.before]
-            reply = writer.write(self._client, self._staging, "insert", raws)
+            reply = writer.write(self._client, self._staging, "insert", raws, options)
             for row in reply.get("writeErrors", ()):
                 raise WriteError(row["errmsg"], row["code"], row)
-            for change in batch:
-                report.add(Reversal(change, None, change.before))
+            report.add([Reversal(change, None, change.before) for change in batch])
 
     def _publish(self) -> str:
         while True:
             ns = self.free_name()
             try:
-                _run(self._client, "admin", {"renameCollection": self._staging.ns, "to": ns})
+                run_command(self._client, "admin", {"renameCollection": self._staging.ns, "to": ns})
             except OperationFailure as error:
                 if error.code != Code.NAMESPACE_EXISTS or not self._is_taken(ns):
                     raise
@@ -199,49 +217,4 @@ class Rebuilding:
                 return ns
 
     def _run(self, command: Document) -> None:
-        _run(self._client, self._db, command)
-
-
-def describe_index(ns: str, spec: Document) -> str:
-    result = "is only printed, because it expires documents" if _EXPIRY in spec else "returns"
-    return f"{ns}: the index {spec['name']} {result}"
-
-
-def restore_index(client: MongoClient[Any], ns: str, spec: Document, report: Report) -> None:
-    """Create a dropped index again, unless it exists or would expire documents."""
-    db, _, name = ns.partition(".")
-    present = None if is_staging(ns) else targets.look_up(client, ns)
-    if present is None:  # `createIndexes` would create the collection
-        report.fail(
-            f"the collection of the index {spec['name']} was dropped since; undo that first"
-        )
-        return
-    wanted = definitions.from_listing({"name": name, "options": present.options}, [spec])
-    (command,) = definitions.alter_commands(wanted, replace(wanted, indexes={}))
-    if _EXPIRY in spec:
-        report.note(_expiry_note(db, command))
-        return
-    try:
-        _run(client, db, command)
-    except OperationFailure as error:
-        report.fail(f"the index {spec['name']} of {ns} cannot return: {error_summary(error)}")
-    else:
-        report.note(f"the index {spec['name']} of {ns} has returned")
-
-
-def _without_expiry(definition: Definition) -> Definition:
-    options = {name: value for name, value in definition.options.items() if name != _EXPIRY}
-    indexes = {name: spec for name, spec in definition.indexes.items() if _EXPIRY not in spec}
-    return replace(definition, options=options, indexes=indexes)
-
-
-def _expiry_commands(definition: Definition) -> list[Document]:
-    return definitions.alter_commands(definition, _without_expiry(definition))
-
-
-def _expiry_note(db: str, command: Document) -> str:
-    return f"expiry stays off, since it deletes documents; to resume: {shell_command(db, command)}"
-
-
-def _run(client: MongoClient[Any], db: str, command: Document) -> None:
-    client[db].command(definitions.durable(command), codec_options=bson_codec.OPTIONS)
+        run_command(self._client, self._db, command)

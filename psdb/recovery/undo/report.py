@@ -4,21 +4,25 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections import Counter
-from collections.abc import Mapping
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import BinaryIO, Final
 
 from psdb.cli.messages import print_line
 from psdb.cli.progress import Progress
-from psdb.recovery.undo.reversal import Reversal, changed_fields
+from psdb.recovery.undo import paths
+from psdb.recovery.undo.reversal import Reversal
 from psdb.tools.transfer.extended_json.writer import to_json, write_json
 from psdb.tools.transfer.options import ExportOptions
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode
 from psdb_store.files.directory_names import directory_name
 
+TITLE: Final = "psdb undo"
+_FIELDS_SHOWN: Final = 20
 _EXAMPLES: Final = 3
 _EXAMPLE_CHARACTERS: Final = 160
 _CANONICAL: Final = ExportOptions(canonical=True)
@@ -38,40 +42,56 @@ def say(text: str) -> None:
 
 
 class Tally:
-    """Counts reversals by their collection and result.
+    """Counts reversals by their collection and result, and conflicts by their field.
 
     Args:
-        names: The namespaces to show, by the UUIDs that the collections had.
+        names: The namespaces to show, by the present names of the collections.
     """
 
-    def __init__(self, names: Mapping[bytes, str], progress: Progress) -> None:
+    def __init__(self, names: Mapping[str, str], progress: Progress) -> None:
         self.names, self._progress = names, progress
-        self._counts: Counter[tuple[bytes, str]] = Counter()
-        self._examples: dict[tuple[bytes, str], list[str]] = {}
+        self._counts: Counter[tuple[str, str]] = Counter()
+        self._examples: dict[tuple[str, str], list[str]] = {}
+        self._conflicts: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self.total = self.writes = self.obstacles = 0
 
-    def add(self, reversal: Reversal) -> None:
-        self._progress.add(1)
+    def add(self, reversals: Sequence[Reversal]) -> None:
+        for reversal in reversals:
+            self._add(reversal)
+        # At once, or the first document of a batch would seem to have taken the time of all.
+        if reversals:
+            self._progress.add(len(reversals))
+
+    def _add(self, reversal: Reversal) -> None:
         self.total += 1
         self.writes += reversal.writes
         self.obstacles += bool(reversal.obstacle)
-        row = reversal.change.collection, _result(reversal)
+        row = self.names[reversal.change.collection], _result(reversal)
         self._counts[row] += 1
+        if reversal.conflicts:
+            self._conflicts[row[0]].update(map(".".join, reversal.conflicts))
         if self._counts[row] <= _EXAMPLES and (reversal.writes or reversal.obstacle):
             self._examples.setdefault(row, []).append(_example(reversal))
 
     def print(self, *, with_examples: bool) -> None:
-        for uuid, result in sorted(self._counts, key=lambda row: (self.names[row[0]], row[1])):
-            say(f"{self.names[uuid]}: {counted(self._counts[uuid, result])} {result}")
-            for text in self._examples.get((uuid, result), ()) if with_examples else ():
+        for (ns, result), number in sorted(self._counts.items()):
+            say(f"{ns}: {counted(number)} {result}")
+            for text in self._examples.get((ns, result), ()) if with_examples else ():
                 is_long = len(text) > _EXAMPLE_CHARACTERS
                 say(f"    {text[:_EXAMPLE_CHARACTERS]}{'…' * is_long}")
+        for ns, fields in sorted(self._conflicts.items()):
+            for field, number in fields.most_common(_FIELDS_SHOWN):
+                say(f"{ns}: {field} has changed since in {counted(number)}")
+            if len(fields) > _FIELDS_SHOWN:
+                say(f"{ns}: so have {counted(len(fields) - _FIELDS_SHOWN, 'other field')}")
+            ((field, _),) = fields.most_common(1)
+            flag = shlex.quote(f"--ignoreField={field}")
+            say(f"If the other fields do not depend on it, {flag} reverts them and keeps it.")
 
 
 def _result(reversal: Reversal) -> str:
     if reversal.obstacle:
-        extent = "reverted in part" if reversal.writes else "left alone"
-        return f"{extent} ({reversal.obstacle})"
+        return f"left alone ({reversal.obstacle})"
     if not reversal.writes:
         return "already as before"
     if reversal.present is None:
@@ -80,11 +100,33 @@ def _result(reversal: Reversal) -> str:
 
 
 def _example(reversal: Reversal) -> str:
-    change, present, target, _ = reversal
-    if reversal.writes and present and target:
-        now, earlier = changed_fields(reversal)
-        return f"{to_json({'_id': change.id})}: {to_json(now)} -> {to_json(earlier)}"
-    return to_json(decode(change.before or change.after or b""))
+    change, present, target = reversal[:3]
+    if not (reversal.writes and present and target):
+        return to_json(decode(change.before or change.steps[0].after or b""))
+    found = paths.differences(present, target)
+    now, earlier = (
+        paths.with_values(
+            None, _with_parents({path: ends[side] for path, ends in found.items()}), None
+        )
+        for side in (0, 1)
+    )
+    return f"{to_json({'_id': change.id})}: {to_json(decode(now))} -> {to_json(decode(earlier))}"
+
+
+def _with_parents(values: dict[paths.Path, bytes]) -> dict[paths.Path, bytes]:
+    return {parent: paths.OBJECT for path in values for parent in paths.prefixes(path)} | values
+
+
+def check_writable(directory: Path) -> None:
+    """Raise ValueError unless the files of a report can be created there."""
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+        TemporaryFile(dir=directory).close()
+    except OSError as error:
+        raise ValueError(
+            f"nothing was changed, because the earlier versions that cannot return could not be "
+            f"saved in {directory.absolute()} ({error.strerror}); give a writable --out"
+        ) from error
 
 
 class Report(Tally):
@@ -94,7 +136,7 @@ class Report(Tally):
         prefix: The path of the files, up to the namespace.
     """
 
-    def __init__(self, names: Mapping[bytes, str], progress: Progress, prefix: Path) -> None:
+    def __init__(self, names: Mapping[str, str], progress: Progress, prefix: Path) -> None:
         super().__init__(names, progress)
         self._prefix = prefix
         self._stack = ExitStack()
@@ -102,8 +144,8 @@ class Report(Tally):
         self._notes: list[str] = []
         self.has_failures = False
 
-    def add(self, reversal: Reversal) -> None:
-        super().add(reversal)
+    def _add(self, reversal: Reversal) -> None:
+        super()._add(reversal)
         if reversal.obstacle and (raw := reversal.change.before):
             write_json([raw], self._file(self.names[reversal.change.collection]), _CANONICAL)
 
@@ -120,7 +162,6 @@ class Report(Tally):
     def _file(self, ns: str) -> BinaryIO:
         if ns not in self._files:
             path = self._path(ns)
-            path.parent.mkdir(parents=True, exist_ok=True)
             path.unlink(missing_ok=True)  # that of an earlier run, or a link
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
             self._files[ns] = self._stack.enter_context(os.fdopen(descriptor, "wb"))

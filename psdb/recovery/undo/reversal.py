@@ -1,27 +1,35 @@
-"""The rule that reverses the change of one document, and the statement that applies it.
+"""The rule that decides what an undo makes of one document. Nothing here does I/O.
 
-Nothing here does I/O. The rule compares bytes, on a version that the client has read. The statement
-repeats the comparison on the server, so that it changes nothing if another client has written
-in between.
+Present values cannot decide it: a value may have changed and changed back, and a deleted document
+may have been inserted and deleted again. The rule therefore follows the history of each path.
+
+1. A path has a stack of the writes that changed it. The write of an undo pops those that it has
+   reversed, and is not pushed itself.
+2. A write that remains, and is not selected, conflicts with an earlier selected write of the same
+   path, of one within it, or of one that contains it. An insert or delete changes every path.
+3. Without a conflict, each path gets the value that it had before the selected writes that remain.
+   With one, the document stays as it is: a part of a write may make no sense without the rest.
+
+A difference between the end of the logs and the present document counts as one more write.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from psdb.recovery.undo.losses import Change
-from psdb_base.documents import paths
+from psdb.recovery.undo import paths
+from psdb.recovery.undo.changes import Change, Step
+from psdb.recovery.undo.paths import ABSENT, OBJECT, ROOT, Differences, Path
+from psdb.recovery.undo.selection import parse_mark
+from psdb_base.documents import paths as dotted
 from psdb_base.documents.order import identical
 from psdb_base.documents.values import MISSING, Document
-from psdb_base.encoding.bson_codec import decode, encode
-from psdb_base.limits import DOCUMENT_BYTES_MAX
-from psdb_base.mongodb_versions import Version
+from psdb_base.encoding.bson_codec import decode
 
-CONDITION_FAILED: Final = 40228
-"""The error of an update whose document has changed: `$replaceWith` has not received an object."""
-_WHOLE_BYTES_MAX: Final = DOCUMENT_BYTES_MAX // 3
-"""A replacement has the present and the earlier version, and must fit in one document."""
+CHANGED: Final = "changed since"
+_NEVER: Final = float("inf")
 
 
 class Reversal(NamedTuple):
@@ -29,158 +37,209 @@ class Reversal(NamedTuple):
 
     Attributes:
         present, target: The document as BSON, as it is and as it should be. None if absent.
-        obstacle: Why `target` lacks some or all of the earlier version; empty if it does not.
+        is_exact: `target` is a version that the document has had.
+        obstacle: Why the document is left alone, although it is not as before.
+        conflicts: The fields that are the obstacle.
     """
 
     change: Change
     present: bytes | None
     target: bytes | None
+    is_exact: bool = True
     obstacle: str = ""
+    conflicts: Sequence[Path] = ()
 
     @property
     def writes(self) -> bool:
         return self.target != self.present
 
-    def refused(self, obstacle: str) -> Reversal:
-        return Reversal(self.change, self.present, self.present, obstacle)
+    def refused(self, obstacle: str, conflicts: Sequence[Path] = ()) -> Reversal:
+        return Reversal(self.change, self.present, self.present, True, obstacle, conflicts)
 
 
-def reverse(change: Change, candidates: Sequence[bytes]) -> Reversal:
-    """Apply the rule, given the documents that have the `_id` now. Each shard may have one."""
-    before, after = change.before, change.after
-    present = _choose(change, candidates) if candidates else None
-    if before in (present, after):
-        return Reversal(change, present, present)
-    if present == after:
-        return Reversal(change, present, before)
-    if present is None:
-        return Reversal(change, None, None, "deleted since")
-    if after is None:
-        return Reversal(change, present, present, "the _id is in use")
-    if before is None:
-        return Reversal(change, present, present, "changed since")
-    merged, is_whole = _merge(decode(before), decode(after), decode(present))
-    return Reversal(change, present, encode(merged), "" if is_whole else "changed since")
+class _Edit(NamedTuple):
+    """The change of one path by the step at a position. The last one may have no step."""
+
+    position: int
+    step: Step | None
+    old: bytes
+    new: bytes
+
+    @property
+    def is_selected(self) -> bool:
+        return self.step is not None and self.step.is_selected
 
 
-def _choose(change: Change, candidates: Sequence[bytes]) -> bytes | None:
-    """Return the candidate that the command has written, if it still exists."""
-    for version in (change.after, change.before):
-        if version in candidates:
-            return version
-    if change.after is None or (len(candidates) == 1 and change.before is not None):
-        return candidates[0]
-    key = _key_filter(change, change.after)
-    found = (raw for raw in candidates if identical(_key_filter(change, raw), key))
-    return next(found, candidates[0])
-
-
-def _merge(before: Document, after: Document, present: Document) -> tuple[Document, bool]:
-    """Restore each field that still has the value in `after`. Also return whether all are back."""
-    merged, is_whole = dict(present), True
-    for name in _differences(before, after):
-        old, now = before.get(name, MISSING), present.get(name, MISSING)
-        if identical(now, after.get(name, MISSING)):
-            merged[name] = old
-        elif not identical(now, old):
-            is_whole = False
-    # A field that the command removed returns behind the one that preceded it.
-    names, position = list(present), 0
-    for name in before:
-        if name in present:
-            position = names.index(name) + 1
-        elif name in merged:
-            names.insert(position, name)
-            position += 1
-    return {name: merged[name] for name in names if merged[name] is not MISSING}, is_whole
-
-
-def _differences(one: Document, other: Document) -> list[str]:
-    return [
-        name
-        for name in one | other
-        if not identical(one.get(name, MISSING), other.get(name, MISSING))
-    ]
-
-
-def changed_fields(reversal: Reversal) -> tuple[Document, Document]:
-    """Return the fields that an update changes, with their present and their earlier values."""
-    present, target = decode(reversal.present or b""), decode(reversal.target or b"")
-    names = _differences(present, target)
-    return _only(present, names), _only(target, names)
-
-
-def _only(document: Document, names: list[str]) -> Document:
-    return {name: document[name] for name in names if name in document}
-
-
-# -- statements ------------------------------------------------------------------------------------
-
-
-def statement(
-    reversal: Reversal, version: Version, *, by_field: bool, is_isolated: bool
-) -> tuple[str, bytes]:
-    """Return the name of the command that writes a reversal, and its statement as BSON.
+def reverse(change: Change, candidates: Sequence[bytes], ignored: Collection[Path]) -> Reversal:
+    """Apply the rule, given the documents that have the `_id` now. Each shard may have one.
 
     Args:
-        version: That of MongoDB which the server presents.
-        by_field: An update depends only on the fields that it changes, so that it succeeds while
-            clients keep writing others. Unlike a replacement, it appends the fields that it adds.
-        is_isolated: The read belongs to the same transaction, which makes the condition redundant.
+        ignored: The fields that are neither compared nor changed.
     """
-    change, present, target, _ = reversal
+    present = choose(change, candidates)
+    unchanged = Reversal(change, present, present)
+    if change.obstacle:
+        return unchanged.refused(change.obstacle)
+    if present == change.latest and not ignored and all(one.is_selected for one in change.steps):
+        return Reversal(change, present, change.before)
+    stacks, selected = _stacks(change, present, ignored)
+    conflicts = _conflicts(stacks, selected)
+    if ROOT in conflicts:
+        return unchanged.refused(_existence_obstacle(selected, present))
+    if conflicts:
+        outermost = (one for one in conflicts if conflicts.isdisjoint(paths.prefixes(one[:-1])))
+        return unchanged.refused(CHANGED, sorted(outermost))
+    values: dict[Path, bytes] = {}
+    for path, stack in stacks.items():
+        if (own := [one for one in stack if one.is_selected]) and own[0].old != own[-1].new:
+            values[path] = own[0].old
+    if not values:
+        return unchanged
+    if values.get(ROOT) == ABSENT:
+        return Reversal(change, present, None)
+    if ignored and (blocked := _keep_ignored(values, present or _deleted_version(change), ignored)):
+        return unchanged.refused(CHANGED, blocked)
+    target = paths.with_values(present, values, change.before)
+    if change.before is not None and not paths.differences(target, change.before):
+        return Reversal(change, present, change.before)
+    return Reversal(change, present, target, is_exact=False)
+
+
+def _stacks(
+    change: Change, present: bytes | None, ignored: Collection[Path]
+) -> tuple[dict[Path, list[_Edit]], dict[Path, list[_Edit]]]:
+    """Return the edits of each path that no undo has reversed, and all its selected edits."""
+    stacks: defaultdict[Path, list[_Edit]] = defaultdict(list)
+    selected: defaultdict[Path, list[_Edit]] = defaultdict(list)
+    for position, (step, differences) in enumerate(_writes(change, present)):
+        popped = _pop_reversed(stacks, step.mark, differences) if step and step.mark else ()
+        for path, (old, new) in differences.items():
+            if not _is_within(path, ignored):
+                edit = _Edit(position, step, old, new)
+                if path not in popped:
+                    stacks[path].append(edit)
+                if edit.is_selected:
+                    selected[path].append(edit)
+    return stacks, selected
+
+
+def _writes(change: Change, present: bytes | None) -> Iterator[tuple[Step | None, Differences]]:
+    """Yield each write with its differences.
+
+    A transaction makes several steps of one write if it moves a document to another shard, or if it
+    is an undo that passes through intermediate versions.
+    """
+    last, differences = change.steps[0], change.steps[0].differences
+    for step in change.steps[1:]:
+        is_same = step.in_transaction and step.write.command == last.write.command
+        if is_same and step.is_selected == last.is_selected and (step.mark or step.log != last.log):
+            for path, (old, new) in step.differences.items():
+                differences[path] = differences.get(path, (old, new))[0], new
+            differences = {path: ends for path, ends in differences.items() if ends[0] != ends[1]}
+        else:
+            yield last, differences
+            differences = step.differences
+        last = step
+    yield last, differences
+    if present != change.latest:
+        yield None, paths.differences(change.latest, present)
+
+
+def _pop_reversed(
+    stacks: dict[Path, list[_Edit]], mark: str, differences: Differences
+) -> set[Path]:
+    """Remove the edits that the write of an undo has reversed, and return their paths.
+
+    They are the latest ones, belong to its selection, and began with the value that it has left.
+    """
+    selection, popped = parse_mark(mark), set()
+    for path, stack in stacks.items():
+        if not stack:
+            continue
+        value, kept = differences[path][1] if path in differences else stack[-1].new, len(stack)
+        for depth in reversed(range(len(stack))):
+            if (step := stack[depth].step) is None or not selection.includes(step.write):
+                break
+            kept = depth if stack[depth].old == value else kept
+        if kept < len(stack):
+            del stack[kept:]
+            popped.add(path)
+    return popped
+
+
+def _conflicts(stacks: dict[Path, list[_Edit]], selected: dict[Path, list[_Edit]]) -> set[Path]:
+    """Return the longer path of each conflict, or the root for a later insert or delete."""
+    periods: dict[Path, tuple[int, float]] = {}
+    for path, edits in selected.items():
+        # If the selected writes cancel each other, only a write between them conflicts.
+        own = [one for one in stacks.get(path, ()) if one.is_selected] or edits
+        periods[path] = edits[0].position, own[-1].position if own[0].old == own[-1].new else _NEVER
+    others = {
+        path: [one.position for one in stack if not one.is_selected]
+        for path, stack in stacks.items()
+    }
+
+    def collide(own: Path, other: Path) -> bool:
+        first, last = periods.get(own, (0, 0))
+        return any(first < position < last for position in others.get(other, ()))
+
+    if any(collide(path, ROOT) for path in periods):
+        return {ROOT}
+    within_own = {
+        path for path in others if any(collide(one, path) for one in paths.prefixes(path))
+    }
+    return within_own | {
+        path for path in periods if any(collide(path, one) for one in paths.prefixes(path))
+    }
+
+
+def _existence_obstacle(selected: dict[Path, list[_Edit]], present: bytes | None) -> str:
+    was_deleted = ROOT in selected and selected[ROOT][-1].new == ABSENT
     if present is None:
-        assert target is not None
-        return "insert", target
-    query = _key_filter(change, present)
-    is_unchanged = _is_identical("$$ROOT", decode(present), version)
-    if target is None:
-        return "delete", encode({"q": query | {"$expr": is_isolated or is_unchanged}, "limit": 1})
-    stages: list[Document] = [{"$replaceWith": {"$literal": decode(target)}}]
-    if is_isolated:
-        return "update", encode({"q": query, "u": stages})
-    if by_field or max(len(present), len(target)) > _WHOLE_BYTES_MAX:
-        is_unchanged, stages = _field_update(*changed_fields(reversal), version)
-    # In the filter, the condition would not show which statement of a batch has failed it.
-    guard = {"$replaceWith": {"$cond": [is_unchanged, "$$ROOT", None]}}
-    return "update", encode({"q": query, "u": [guard, *stages]})
+        return "deleted since"
+    return "the _id is in use" if was_deleted else "deleted and inserted since"
 
 
-def _key_filter(change: Change, raw: bytes) -> Document:
+def _is_within(path: Path, fields: Collection[Path]) -> bool:
+    return any(path[: len(one)] == one for one in fields)
+
+
+def _deleted_version(change: Change) -> bytes | None:
+    return next((one.before for one in reversed(change.steps) if one.before), None)
+
+
+def _keep_ignored(
+    values: dict[Path, bytes], source: bytes | None, ignored: Collection[Path]
+) -> list[Path]:
+    """Add the ignored fields and their objects to `values`. Return the objects that cannot stay."""
+    blocked = set()
+    for path, (_, value) in paths.differences(None, source).items():
+        if _is_within(path, ignored):
+            for parent in paths.prefixes(path[:-1]):
+                if values.get(parent, OBJECT) not in (ABSENT, OBJECT):
+                    blocked.add(parent)
+                values[parent] = OBJECT
+            values[path] = value
+    return sorted(blocked)
+
+
+def choose(change: Change, candidates: Sequence[bytes]) -> bytes | None:
+    """Return the candidate that the history is about, if it still exists."""
+    for version in (change.latest, change.before):
+        if version in candidates:
+            return version
+    if change.latest is None or len(candidates) <= 1:
+        return next(iter(candidates), None)
+    key = key_filter(change, change.latest)
+    return next(
+        (raw for raw in candidates if identical(key_filter(change, raw), key)), candidates[0]
+    )
+
+
+def key_filter(change: Change, raw: bytes) -> Document:
     """Return the filter that leads a router to the shard of one document."""
+    if (names := change.key_paths) == ["_id"]:
+        return {"_id": {"$eq": change.id}}
     document = decode(raw)
-    values = {path: paths.get(document, tuple(path.split("."))) for path in change.key_paths}
-    return {path: {"$eq": None if value is MISSING else value} for path, value in values.items()}
-
-
-def _field_update(
-    present: Document, earlier: Document, version: Version
-) -> tuple[Document, list[Document]]:
-    """Return a condition and a pipeline. Update operators cannot name `a.b` or `$a` as a field."""
-    names = list(present | earlier)
-    found = {str(number): {"$getField": {"$literal": name}} for number, name in enumerate(names)}
-    expected = {str(number): present[name] for number, name in enumerate(names) if name in present}
-    stages: list[Document] = [
-        {"$replaceWith": {"$unsetField": {"field": {"$literal": name}, "input": "$$ROOT"}}}
-        for name in present
-        if name not in earlier
-    ]
-    stages.append({"$replaceWith": {"$mergeObjects": ["$$ROOT", {"$literal": earlier}]}})
-    return _is_identical(found, expected, version), stages
-
-
-def _is_identical(expression: object, expected: Document, version: Version) -> Document:
-    """Return the closest expression to a comparison of bytes.
-
-    `$eq` alone takes 1 for 1.0, and under a collation "a" for "A". A binary collation would keep
-    the statement from using the collection's `_id` index, but a hash ignores the collation. It
-    takes a long for an equal double, unless Extended JSON spells out the types.
-    """
-    typed = {"$serializeEJSON": {"input": "$$one", "relaxed": False}}
-    hashed = typed if version >= Version.V8_3 else "$$one"
-    signature = ["$$one", {"$bsonSize": "$$one"}, {"$toHashedIndexKey": hashed}]
-    sides = [
-        {"$let": {"vars": {"one": side}, "in": signature}}
-        for side in (expression, {"$literal": expected})
-    ]
-    return {"$eq": sides}
+    values = {name: dotted.get(document, tuple(name.split("."))) for name in names}
+    return {name: {"$eq": None if value is MISSING else value} for name, value in values.items()}

@@ -1,8 +1,8 @@
 """The client of an undo, connected to the server of the data directory and to no other.
 
 A copy of a directory has the same collections, documents and member ids, so its content cannot
-identify its server. The process that holds its lock can. The operating system knows the ports of
-that process, and `hello` tells any client whether two addresses lead to the same process.
+identify its server. The process that holds its lock can. It writes its addresses and its
+`processId` beside the lock, and `hello` tells any client which process an address leads to.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import copy_context
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,14 +22,14 @@ from pymongo.errors import ConnectionFailure, OperationFailure
 
 from psdb.cli.tls_options import tool_flags
 from psdb.embedded import lease
-from psdb.launch import cluster_file, data_directory, listeners
+from psdb.launch import cluster_file, data_directory, server_file
 from psdb.launch.data_directory import DirectoryError
 from psdb.recovery.journals import Source
 from psdb.tools import connecting, directories
 from psdb.tools.addresses import addresses_of
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
-from psdb_store.files.inventory import LOCK_NAME, take_inventory
+from psdb_store.files.inventory import take_inventory
 
 _PROBE_MS: Final = 3000
 _SELECTION_MS: Final = 30_000
@@ -75,13 +76,21 @@ def _lease(stack: ExitStack, options: argparse.Namespace) -> str:
 
 
 def _checked_uri(options: argparse.Namespace, sources: list[Source]) -> str:
-    own = _hellos(_addresses(options.dbpath, sources))
+    known = list(filter(None, (server_file.read(Path(one.path)) for one in sources)))
+    processes = {one.process_id for one in known}
+    own: dict[str, Document] = {}
+    if not (options.uri and processes):
+        own = _own_servers(options.dbpath, sources, known)
+        processes.update(map(_process, own.values()))
     uri: str = options.uri or _uri_of(own, options.dbpath[0])
     with _client(uri) as client:
         hello = client.admin.command("hello")
-        if not _is_own(client, hello, own, sources):
+        routers = (one.address for one in _listed(options.dbpath) if one.role == "router")
+        if is_router(hello) and _process(hello) not in processes:
+            processes.update(_process(reply) for _, reply in hellos(routers))
+        if not _is_own(client, hello, processes, sources):
             raise _foreign(options)
-        if _is_router(hello):
+        if is_router(hello):
             _check_all_shards(client, sources)
         elif any(map(_is_in_cluster, sources)):
             raise DirectoryError(
@@ -91,19 +100,18 @@ def _checked_uri(options: argparse.Namespace, sources: list[Source]) -> str:
 
 
 def _is_own(
-    client: MongoClient[Document], hello: Document, own: dict[str, Document], sources: list[Source]
+    client: MongoClient[Document], hello: Document, processes: set[str], sources: list[Source]
 ) -> bool:
-    """Return whether a server is one of the `own`, or belongs to their replica set or cluster."""
-    if not own:  # the ports are unknown, as on macOS or from another container
-        holders = {listeners.lock_holder(Path(one.path, LOCK_NAME)) for one in sources}
+    """Return whether a server is one of some processes, or of their replica set or cluster."""
+    if not processes:  # the server could not write its file, or is of version 0.10.0
+        holders = {server_file.lock_holder(Path(one.path)) for one in sources}
         return client.admin.command("serverStatus")["pid"] in holders
-    processes = set(map(_process, own.values()))
     if _process(hello) in processes:
         return True
     peers = [host for role in ("hosts", "passives", "arbiters") for host in hello.get(role, ())]
-    if _is_router(hello):
+    if is_router(hello):
         peers = list(client.admin.command("getShardMap")["hosts"])
-    return not processes.isdisjoint(map(_process, _hellos(peers).values()))
+    return any(_process(reply) in processes for _, reply in hellos(peers))
 
 
 def _check_all_shards(client: MongoClient[Document], sources: list[Source]) -> None:
@@ -121,29 +129,32 @@ def _check_all_shards(client: MongoClient[Document], sources: list[Source]) -> N
         raise DirectoryError(f"these directories are only a part of the cluster. {_WHOLE_CLUSTER}")
 
 
-def _addresses(dbpaths: Sequence[str], sources: list[Source]) -> list[str]:
-    """Return the addresses of the servers on some directories, and of the routers of `psdb up`."""
-    if listed := [one for path in dbpaths for one in cluster_file.read(Path(path)).values()]:
-        return [one.address for one in listed]
-    found: list[str] = []
-    for source in sources:
-        addresses = listeners.of_lock_holder(Path(source.path, LOCK_NAME))
-        found += _first_to_answer(addresses)
-        if not addresses and not source.shares_clock:
-            found += [row["host"] for row in (source.membership or {}).get("members", ())]
-    return list(dict.fromkeys(found))
+def _listed(dbpaths: Sequence[str]) -> list[cluster_file.Process]:
+    return [one for path in dbpaths for one in cluster_file.read(Path(path)).values()]
 
 
-def _first_to_answer(addresses: list[str]) -> list[str]:
-    """Return at most one address. A dashboard's port would only let the probe time out."""
-    pool = ThreadPoolExecutor()
-    probes = [pool.submit(copy_context().run, _hellos, [address]) for address in addresses]
-    pool.shutdown(wait=False)
-    return next(filter(None, (list(probe.result()) for probe in as_completed(probes))), [])
+def _own_servers(
+    dbpaths: Sequence[str], sources: list[Source], known: list[server_file.RunningServer]
+) -> dict[str, Document]:
+    """Return the `hello` of servers on some directories, and of the routers of `psdb up`."""
+    if listed := _listed(dbpaths):
+        return dict(hellos(one.address for one in listed))
+    members = [
+        row["host"]
+        for one in sources
+        if not one.shares_clock
+        for row in (one.membership or {}).get("members", ())
+    ]
+    if not known:
+        return dict(hellos(members))
+    # From another container, only the address in the configuration leads to the server.
+    processes = {one.process_id for one in known}
+    replies = hellos([*(address for one in known for address in one.addresses), *members])
+    return dict(islice((row for row in replies if _process(row[1]) in processes), 1))
 
 
 def _uri_of(own: dict[str, Document], directory: str) -> str:
-    if routers := [address for address, hello in own.items() if _is_router(hello)]:
+    if routers := [address for address, hello in own.items() if is_router(hello)]:
         return f"mongodb://{','.join(routers)}/"
     for address, hello in own.items():
         return f"mongodb://{','.join(hello.get('hosts', [address]))}/" + (
@@ -173,24 +184,30 @@ def _hello_at(uri: str) -> Document:
         return client.admin.command("hello")
 
 
-def _hellos(addresses: Iterable[str]) -> dict[str, Document]:
-    """Return the replies of the servers that answer. They are not given the login."""
-    replies, settings = {}, connecting.arguments()
-    # A certificate need not name the address that the operating system reports.
+def hellos(addresses: Iterable[str]) -> Iterator[tuple[str, Document]]:
+    """Yield the replies of the servers that answer, as they arrive. None is given the login."""
+    pool = ThreadPoolExecutor()
+    probes = {pool.submit(copy_context().run, _probe, one): one for one in dict.fromkeys(addresses)}
+    pool.shutdown(wait=False)
+    for probe in as_completed(probes):
+        with suppress(ConnectionFailure):
+            yield probes[probe], probe.result()
+
+
+def _probe(address: str) -> Document:
+    settings = connecting.arguments()
+    # A certificate need not name the address on which its server listens.
     is_strict = settings.get("tls") and "tlsInsecure" not in settings
     lenient = {"tlsAllowInvalidHostnames": True} if is_strict else {}
-    for address in addresses:
-        client = connecting.direct_client(address, _PROBE_MS, logs_in=False, **lenient)
-        with client, suppress(ConnectionFailure):
-            replies[address] = client.admin.command("hello")
-    return replies
+    with connecting.direct_client(address, _PROBE_MS, logs_in=False, **lenient) as client:
+        return client.admin.command("hello")
 
 
-def _process(hello: Document) -> object:
-    return hello["topologyVersion"]["processId"]
+def _process(hello: Document) -> str:
+    return str(hello["topologyVersion"]["processId"])
 
 
-def _is_router(hello: Document) -> bool:
+def is_router(hello: Document) -> bool:
     return hello.get("msg") == "isdbgrid"
 
 

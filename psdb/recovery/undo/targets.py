@@ -9,7 +9,7 @@ from bson.datetime_ms import DatetimeMS
 from msgspec import Struct
 from pymongo import MongoClient
 
-from psdb.recovery.undo.mistake import is_staging
+from psdb.recovery.undo.lineage import is_staging
 from psdb.recovery.undo.reversal import Reversal
 from psdb_base import collection_definitions
 from psdb_base.collection_definitions import Definition
@@ -46,13 +46,17 @@ class Target(Struct, frozen=True):
     """A collection that receives earlier versions.
 
     Attributes:
-        skips_validation: Its validator is bypassed, since an earlier version may not satisfy it.
+        skips_validation: It has a validator, which the user may bypass for an exact version.
+        has_unique_keys: The order of its writes matters.
+        is_staging: An undo is rebuilding it, and no one else writes to it.
         obstacle: Why it cannot receive any.
     """
 
     ns: str
     skips_validation: bool = False
     lifetimes: tuple[Lifetime, ...] = ()
+    has_unique_keys: bool = False
+    is_staging: bool = False
     obstacle: str = ""
 
     @property
@@ -66,8 +70,8 @@ class Target(Struct, frozen=True):
     def checked(self, reversal: Reversal) -> Reversal:
         """Return a reversal, or its refusal if the collection would not keep the result."""
         if self.obstacle:
-            return reversal.refused(self.obstacle) if reversal.change.before else reversal
-        _, present, target, _ = reversal
+            return reversal.refused(self.obstacle)
+        present, target = reversal.present, reversal.target
         if self.lifetimes and target and self._has_expired(target):
             if not (present and self._has_expired(present)):
                 return reversal.refused("a TTL index would delete the earlier version")
@@ -108,7 +112,9 @@ def existing(client: MongoClient[Any], ns: str) -> Target:
         raise ValueError(f"writes to the capped collection {ns} cannot be undone")
     specs = [found.options | {"key": {"_id": 1}}, *found.indexes.values()]
     lifetimes = tuple(Lifetime.of(spec) for spec in specs if "expireAfterSeconds" in spec)
-    return Target(ns, may_skip_validation(client, ns), lifetimes)
+    skips_validation = bool(found.options.get("validator")) and may_skip_validation(client, ns)
+    is_unique = any("unique" in one or "prepareUnique" in one for one in found.indexes.values())
+    return Target(ns, skips_validation, lifetimes, is_unique)
 
 
 def may_skip_validation(client: MongoClient[Any], ns: str) -> bool:

@@ -3,22 +3,32 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from itertools import groupby
+from itertools import chain, groupby
 from operator import itemgetter
 from typing import Any, Final
 
 from pymongo import MongoClient
 from pymongo.client_session import ClientSession
-from pymongo.errors import OperationFailure, WriteConcernError, WriteError
+from pymongo.errors import NetworkTimeout, OperationFailure, WriteConcernError, WriteError
 from pymongo.write_concern import WriteConcern
 
 from psdb.cli.messages import error_summary
-from psdb.recovery.undo.losses import Change, id_of
-from psdb.recovery.undo.reversal import CONDITION_FAILED, Reversal, reverse, statement
+from psdb.recovery.undo import paths
+from psdb.recovery.undo.changes import Change, id_of
+from psdb.recovery.undo.paths import Path
+from psdb.recovery.undo.reversal import CHANGED, Reversal, choose, key_filter, reverse
+from psdb.recovery.undo.statements import (
+    CONDITION_FAILED,
+    DIGEST_REFUSED,
+    Condition,
+    statement,
+    verb_of,
+)
 from psdb.recovery.undo.targets import Target
 from psdb.tools.transfer.raw_documents import encode_document, raw_document
+from psdb_base import undo_marks
 from psdb_base.collection_definitions import durable
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
@@ -27,201 +37,266 @@ from psdb_base.errors import Code
 from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.mongodb_versions import Version
 from psdb_server.declarations.table import DECLARATIONS
+from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 
 _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 _ATTEMPTS_MAX: Final = 5
 """How often a document is read again after another client has changed it just before the write."""
 _DUPLICATE: Final = "a unique key is in use"
-_WITH_OTHERS: Final = "the transaction cannot be reversed as a whole"
+_REASONS: Final[dict[int | None, str]] = {
+    Code.DUPLICATE_KEY: _DUPLICATE,
+    Code.DOCUMENT_VALIDATION_FAILURE: "the result would fail the validator",
+}
+_WITH_OTHERS: Final = "its transaction cannot be reversed as a whole"
 
-type OnResult = Callable[[Reversal], None]
-"""Receives the final reversal of each document."""
-
-
-class _ObstructedError(Exception):
-    """Aborts a transaction in which some document cannot return."""
+type OnResults = Callable[[Sequence[Reversal]], None]
+"""Receives the final reversals of some documents."""
 
 
 class Writer:
-    """Reverses changes in the collections that `targets` gives for their UUIDs."""
+    """Reverses changes in the collections that `targets` gives for their present names.
 
-    def __init__(self, client: MongoClient[Any], targets: Mapping[bytes, Target]) -> None:
-        self._client, self._targets = client, targets
+    Args:
+        mark: Tells the journal what the writes reverse.
+        ignored: The fields that are neither compared nor changed.
+    """
+
+    def __init__(
+        self,
+        client: MongoClient[Any],
+        targets: Mapping[str, Target],
+        mark: str,
+        ignored: Collection[Path] = (),
+    ) -> None:
+        self._client, self._targets, self._mark, self._ignored = client, targets, mark, ignored
         self._version = Version(client.admin.command("hello")["maxWireVersion"])
+        self._whole_condition: Condition = "digest"
 
-    def preview(
-        self, changes: Iterable[Change], session: ClientSession | None = None
-    ) -> Iterator[Reversal]:
-        """Yield what would become of each document now."""
-        for batch in batches(changes):
-            yield from self._read(batch, session)
+    def preview(self, changes: Iterable[Change]) -> Iterator[list[Reversal]]:
+        """Yield what would become of the documents now."""
+        for group, some in groupby(self._read_all(changes, None), lambda one: one.change.group):
+            if group:
+                yield _all_or_none(list(some))
+            else:
+                yield from _limited(some, _size)
 
-    def undo_each(self, changes: Iterable[Change], report: OnResult, *, may_cycle: bool) -> None:
-        """Reverse the changes that can be reversed.
+    def undo(self, changes: Iterable[Change], report: OnResults, *, may_cycle: bool) -> None:
+        """Reverse the changes that can be reversed, those of one group together or not at all.
 
         Args:
-            may_cycle: The command wrote some document twice, and may thus have passed unique keys
+            may_cycle: Some document was written twice, and unique keys may thus have been passed
                 around in an order that no sequence of single writes reverses.
         """
         blocked: list[Reversal] = []
-        for one in self._undo(changes):
-            (blocked.append if may_cycle and one.obstacle == _DUPLICATE else report)(one)
+
+        def settle(results: Sequence[Reversal]) -> None:
+            report([one for one in results if not (may_cycle and one.obstacle == _DUPLICATE)])
+            blocked.extend(one for one in results if may_cycle and one.obstacle == _DUPLICATE)
+
+        for group, some in groupby(changes, lambda one: one.group):
+            if group:
+                report(self._undo_together(list(some)))
+            else:
+                self._undo_each(some, settle)
         while blocked:
             retried, blocked = blocked, []
-            for one in self._undo(one.change for one in retried):
-                (blocked.append if one.obstacle == _DUPLICATE else report)(one)
+            self._undo_each((one.change for one in retried), settle)
             if len(blocked) == len(retried):
+                report(self._in_transaction(blocked))
                 break
-        for one in self._in_transaction(blocked) if blocked else ():
-            report(one)
 
-    def _undo(self, changes: Iterable[Change]) -> Iterator[Reversal]:
+    def _undo_each(self, changes: Iterable[Change], report: OnResults) -> None:
         """Write one batch after another, and read the next one meanwhile."""
         with ThreadPoolExecutor(1) as pool:
             writing = pool.submit(self._write_batch, [])
             for batch in batches(changes):
                 reversals = self._read(batch, None)
                 done, writing = writing.result(), pool.submit(self._write_batch, reversals)
-                yield from done
-            yield from writing.result()
+                report(done)
+            report(writing.result())
 
     def _write_batch(self, reversals: list[Reversal]) -> list[Reversal]:
         done: list[Reversal] = []
-        for attempt in range(_ATTEMPTS_MAX):
+        raced: set[int] = set()
+
+        def condition(one: Reversal) -> Condition:
+            is_busy = id(one.change) in raced and not one.is_exact
+            return "fields" if is_busy else self._whole_condition
+
+        for _ in range(_ATTEMPTS_MAX):
             changes: list[Change] = []
             done += [one for one in reversals if not one.writes]
-            for some, reply in self._send(reversals, None, by_field=attempt > 0):
+            for some, reply in self._send(self._grouped(reversals), None, condition):
                 errors = {row["index"]: row for row in reply.get("writeErrors", ())}
                 sent = [one for index, one in enumerate(some) if index not in errors]
                 done += sent if reply["n"] == len(sent) else self._verified(sent)
                 for index, error in errors.items():
-                    if error["code"] == CONDITION_FAILED:
-                        changes.append(some[index].change)
+                    if error["code"] == DIGEST_REFUSED:
+                        self._whole_condition = "expression"
+                    elif error["code"] in CONDITION_FAILED:
+                        raced.add(id(some[index].change))
                     else:
                         done.append(self._after_error(some[index], error))
+                        continue
+                    changes.append(some[index].change)
             reversals = self._read(changes, None)
-        return done + [one.refused("changed since") if one.writes else one for one in reversals]
+        return done + [one.refused(CHANGED) if one.writes else one for one in reversals]
 
     def _verified(self, sent: list[Reversal]) -> Iterator[Reversal]:
         """Find the statements that have matched nothing.
 
         None is repeated: a client may have set the mistaken value again, on purpose.
         """
-        for tried, now in zip(sent, self._read([one.change for one in sent], None), strict=True):
-            is_written = not now.writes and now.obstacle == tried.obstacle
-            yield tried if is_written else now.refused(now.obstacle or "changed since")
+        found = self._find([one.change for one in sent], None)
+        for tried, candidates in zip(sent, found, strict=True):
+            now = tried.target if tried.target in candidates else choose(tried.change, candidates)
+            intended = paths.differences(tried.present, tried.target)
+            is_written = intended.keys().isdisjoint(paths.differences(tried.target, now))
+            yield tried if is_written else tried.refused(CHANGED if now else "deleted since")
 
     def _after_error(self, reversal: Reversal, error: Document) -> Reversal:
-        if error["code"] == Code.DUPLICATE_KEY:
-            return reversal.refused(_DUPLICATE)
+        if error["code"] in _REASONS:
+            return reversal.refused(_REASONS[error["code"]])
+        if error["code"] in RETRYABLE_CODES:  # the write may have taken effect
+            raise WriteError(error["errmsg"], error["code"], error)
         # A change of the shard key needs a transaction, and so does a statement that would be too
         # large with its condition.
         return self._in_transaction([reversal.refused(error["errmsg"])])[0]
 
     # -- transactions ------------------------------------------------------------------------------
 
-    def undo_all(
-        self, changes: Callable[[], Iterable[Change]], report: OnResult, *, is_known: bool
-    ) -> None:
-        """Reverse all changes in one transaction, or none.
-
-        Args:
-            changes: Yields the changes, once for each attempt.
-            is_known: Those are all that the original transaction made.
-        """
+    def _undo_together(self, changes: list[Change]) -> list[Reversal]:
+        """Reverse all changes in one transaction, or none."""
         try:
-            if not is_known:
-                raise _ObstructedError
-            written = self._transact(changes, is_whole=True)
-        except (_ObstructedError, WriteError) as error:
-            reason = _reason(error) if isinstance(error, WriteError) else _WITH_OTHERS
-            for one in self.preview(changes()):
-                report(one.refused(one.obstacle or reason) if one.writes else one)
-            return
-        for change, writes in zip(changes(), written, strict=True):
-            report(Reversal(change, change.after if writes else change.before, change.before))
+            return self._transact(changes, _all_or_none)
+        except WriteError as error:
+            if error.code in RETRYABLE_CODES:
+                raise
+            reason = _REASONS.get(error.code) or error_summary(error)
+            reversals = self._read_all(changes, None)
+            return [one.refused(reason) if one.writes else one for one in reversals]
 
     def _in_transaction(self, failed: list[Reversal]) -> list[Reversal]:
         """Retry some reversals together. If that fails too, they keep their obstacles."""
-        changes = [one.change for one in failed]
         try:
-            self._transact(lambda: changes, is_whole=False)
+            return self._transact([one.change for one in failed], list)
         except OperationFailure:  # also if the server has no transactions
             return failed
-        return [
-            now._replace(present=one.present)
-            for one, now in zip(failed, self.preview(changes), strict=True)
-        ]
 
-    def _transact(self, changes: Callable[[], Iterable[Change]], *, is_whole: bool) -> list[bool]:
-        """Commit the reversals, and return whether each has written. Raises WriteError."""
+    def _transact(
+        self, changes: list[Change], decide: Callable[[list[Reversal]], list[Reversal]]
+    ) -> list[Reversal]:
+        """Commit the reversals that `decide` returns, and return them. Raises WriteError."""
+        is_stepwise, is_batched = False, True
 
-        def reversals(session: ClientSession) -> Iterator[Reversal]:
-            written.clear()
-            for one in self.preview(changes(), session):
-                if is_whole and one.obstacle:
-                    raise _ObstructedError
-                written.append(one.writes)
-                yield one
+        def attempt(session: ClientSession) -> list[Reversal]:
+            reversals = decide(list(self._read_all(changes, session)))
+            writes = _step_by_step(reversals) if is_stepwise else self._grouped(reversals)
+            for _, reply in self._send(writes, session, lambda _: "none", is_batched=is_batched):
+                for row in reply.get("writeErrors", ()):
+                    raise WriteError(row["errmsg"], row["code"], row)
+            return reversals
 
-        def commit(work: Callable[[ClientSession], Iterable[Reversal]]) -> None:
-            def write(session: ClientSession) -> None:
-                for _, reply in self._send(work(session), session, by_field=False):
-                    for row in reply.get("writeErrors", ()):
-                        raise WriteError(row["errmsg"], row["code"], row)
-
-            with self._client.start_session() as session:
-                session.with_transaction(write, write_concern=WriteConcern("majority"))
-
-        written: list[bool] = []
-        try:
-            commit(reversals)
-        except WriteError as error:
-            if error.code != Code.DUPLICATE_KEY:
-                raise
-            commit(lambda session: _step_by_step(reversals(session)))
-        return written
+        while True:
+            try:
+                with self._client.start_session() as session:
+                    return session.with_transaction(attempt, write_concern=WriteConcern("majority"))
+            except NetworkTimeout as error:  # how the driver ends its repetitions
+                raise ValueError(
+                    f"a transaction of {len(changes):,} documents has not finished "
+                    f"({error_summary(error)}); if it needs more time, raise the server parameter "
+                    "transactionLifetimeLimitSeconds. Then repeat the command"
+                ) from error
+            except OperationFailure as error:
+                if error.code == Code.DUPLICATE_KEY and not is_stepwise:
+                    is_stepwise = True
+                elif error.code == Code.INVALID_OPTIONS and is_batched:  # a newer shard key
+                    is_batched = False
+                else:
+                    raise
 
     # -- requests ----------------------------------------------------------------------------------
 
+    def _read_all(
+        self, changes: Iterable[Change], session: ClientSession | None
+    ) -> Iterator[Reversal]:
+        return chain.from_iterable(self._read(batch, session) for batch in batches(changes))
+
     def _read(self, changes: Sequence[Change], session: ClientSession | None) -> list[Reversal]:
-        wanted: defaultdict[bytes, list[object]] = defaultdict(list)
+        return [
+            self._targets[one.collection].checked(self._decide(one, candidates))
+            for one, candidates in zip(changes, self._find(changes, session), strict=True)
+        ]
+
+    def _decide(self, change: Change, candidates: Sequence[bytes]) -> Reversal:
+        if self._targets[change.collection].is_staging:  # only an undo writes to it
+            if change.before in candidates:
+                return Reversal(change, change.before, change.before)
+            change = change.without_later_steps()
+        return reverse(change, candidates, self._ignored)
+
+    def _find(self, changes: Sequence[Change], session: ClientSession | None) -> list[list[bytes]]:
+        """Return the documents that have the `_id` of each change now."""
+        wanted: defaultdict[str, list[object]] = defaultdict(list)
         for change in changes:
             if not self._targets[change.collection].obstacle:
                 wanted[change.collection].append(change.id)
-        present: defaultdict[tuple[bytes, bytes], list[bytes]] = defaultdict(list)
-        for uuid, ids in wanted.items():
-            target, query = self._targets[uuid], encode_document({"_id": {"$in": ids}})
+        present: defaultdict[tuple[str, bytes], list[bytes]] = defaultdict(list)
+        for name, ids in wanted.items():
+            target, query = self._targets[name], encode_document({"_id": {"$in": ids}})
             collection = self._client[target.db][target.name]
             for batch in collection.find_raw_batches(query, session=session, batch_size=len(ids)):
                 for raw in bson_codec.split(batch):
-                    present[uuid, order.key(id_of(raw))].append(raw)
-        return [
-            self._targets[one.collection].checked(
-                reverse(one, present.get((one.collection, one.identity), ()))
-            )
-            for one in changes
-        ]
+                    present[name, order.key(id_of(raw))].append(raw)
+        return [present[one.collection, one.identity] for one in changes]
+
+    def _command_of(self, reversal: Reversal) -> tuple[str, str, bool]:
+        """Return the collection, the command's name, and whether it bypasses the validator."""
+        name = reversal.change.collection
+        return name, verb_of(reversal), reversal.is_exact and self._targets[name].skips_validation
+
+    def _grouped(self, reversals: Iterable[Reversal]) -> list[Reversal]:
+        """Return the writes in an order that needs few commands, as far as unique keys allow."""
+
+        def key(one: Reversal) -> tuple[object, ...]:
+            name = one.change.collection
+            return (name,) if self._targets[name].has_unique_keys else self._command_of(one)
+
+        return sorted((one for one in reversals if one.writes), key=key)
 
     def _send(
-        self, reversals: Iterable[Reversal], session: ClientSession | None, *, by_field: bool
+        self,
+        reversals: Iterable[Reversal],
+        session: ClientSession | None,
+        condition: Callable[[Reversal], Condition],
+        *,
+        is_batched: bool = True,
     ) -> Iterator[tuple[list[Reversal], Document]]:
         """Write reversals in order. Yield those of each command, with its reply."""
-        is_isolated = session is not None
-        rows = (
-            (one, *statement(one, self._version, by_field=by_field, is_isolated=is_isolated))
-            for one in reversals
-            if one.writes
-        )
-        for (uuid, verb), run in groupby(rows, lambda row: (row[0].change.collection, row[1])):
+
+        def key(one: Reversal) -> tuple[tuple[str, str, bool], bool]:
             # A router moves a document to another shard only for a command with one statement.
-            count_max = 1 if is_isolated and verb == "update" else _BATCH_DOCUMENTS
-            for some in _limited(run, lambda row: len(row[2]), count_max):
-                reply = write(
-                    self._client, self._targets[uuid], verb, [row[2] for row in some], session
-                )
+            is_alone = session is not None and (not is_batched or _changes_key(one))
+            return self._command_of(one), is_alone
+
+        for ((name, verb, skips_validation), is_alone), run in groupby(reversals, key):
+            rows = ((one, statement(one, self._version, condition(one))) for one in run)
+            for some in _limited(
+                rows, lambda row: len(row[1]), 1 if is_alone else _BATCH_DOCUMENTS
+            ):
+                options = write_options(self._mark, verb, skips_validation=skips_validation)
+                statements = [row[1] for row in some]
+                reply = write(self._client, self._targets[name], verb, statements, options, session)
                 yield [row[0] for row in some], reply
+
+
+def write_options(mark: str, verb: str, *, skips_validation: bool) -> Document:
+    """Return the options with which a command is marked, and stores its documents as they are."""
+    options: Document = {"comment": {undo_marks.COMMENT_FIELD: mark}}
+    if verb != "delete":
+        options |= {"bypassEmptyTsReplacement": True, "bypassDocumentValidation": skips_validation}
+    return options
 
 
 def write(
@@ -229,20 +304,19 @@ def write(
     target: Target,
     verb: str,
     statements: list[bytes],
+    options: Document,
     session: ClientSession | None = None,
 ) -> Document:
-    """Run one write command that stores its documents as they are, and return the reply."""
+    """Run one write command, and return the reply."""
     if len(statements[0]) > DOCUMENT_BYTES_MAX and session is None:
         error = {"index": 0, "code": Code.BSON_OBJECT_TOO_LARGE, "errmsg": "it is too large"}
         return {"n": 0, "writeErrors": [error]}
     command: Document = {
         verb: target.name,
         DECLARATIONS[verb].statements: list(map(raw_document, statements)),
+        "ordered": session is not None,
+        **options,
     }
-    command |= {"ordered": session is not None}
-    if verb != "delete":
-        command["bypassEmptyTsReplacement"] = True
-        command["bypassDocumentValidation"] = target.skips_validation
     reply: Document = client[target.db].command(
         command if session else durable(command), session=session, codec_options=bson_codec.OPTIONS
     )
@@ -251,24 +325,43 @@ def write(
     return reply
 
 
+def _all_or_none(reversals: list[Reversal]) -> list[Reversal]:
+    if not any(one.obstacle for one in reversals):
+        return reversals
+    return [one.refused(_WITH_OTHERS) if one.writes else one for one in reversals]
+
+
+def _changes_key(reversal: Reversal) -> bool:
+    change, present, target = reversal[:3]
+    if present is None or target is None:
+        return False
+    return not order.identical(key_filter(change, present), key_filter(change, target))
+
+
 def _step_by_step(reversals: Iterable[Reversal]) -> Iterator[Reversal]:
-    """Pass through the versions that the command wrote, newest first, as unique keys require."""
-    steps: list[tuple[bytes, Reversal]] = []
-    for change, present, target, _ in (one for one in reversals if one.writes):
-        versions = [target, *change.versions[1:-1], present]
-        steps += [
-            (position, Reversal(change, versions[number + 1], versions[number]))
-            for number, position in enumerate(change.orders)
-        ]
-    return map(itemgetter(1), sorted(steps, key=itemgetter(0), reverse=True))
-
-
-def _reason(error: WriteError) -> str:
-    return _DUPLICATE if error.code == Code.DUPLICATE_KEY else error_summary(error)
+    """Pass through the versions that the mistake wrote, newest first, as unique keys require."""
+    writes: list[tuple[bytes, Reversal]] = []
+    for final in (one for one in reversals if one.writes):
+        first, *others = (one for one in final.change.steps if one.is_selected)
+        present = final.present
+        for step in reversed(others):
+            writes.append((step.order, Reversal(final.change, present, step.before)))
+            present = step.before
+        writes.append((first.order, final._replace(present=present)))
+    writes.sort(key=itemgetter(0), reverse=True)
+    return (one for _, one in writes if one.writes)
 
 
 def batches(changes: Iterable[Change]) -> Iterator[list[Change]]:
-    return _limited(changes, lambda one: sum(map(len, filter(None, one.versions))))
+    return _limited(changes, _history_size)
+
+
+def _size(reversal: Reversal) -> int:
+    return _history_size(reversal.change)
+
+
+def _history_size(change: Change) -> int:
+    return sum(len(one.before or b"") + len(one.after or b"") for one in change.steps)
 
 
 def _limited[T](

@@ -14,6 +14,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_base.scheduling.scheduler import awaited
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_base.undo_marks import mark_in
 from psdb_server.auth.targets import written_namespaces
 from psdb_server.declarations.model import Declaration, Kind
 from psdb_server.dispatch.command import Reply, Request
@@ -117,6 +118,8 @@ class StatementSteps:
             transaction.connection = request.connection
             transaction.is_routed = self._identity.is_shard
             request.op.snapshot = transaction.work
+            if mark := mark_in(request.body.get("comment")):
+                transaction.work.undo_mark = mark
             metrics.running += 1
             transaction.running = True
             request.op.report = lambda: reporting.fields(

@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents.values import Document
+from psdb_base.undo_marks import mark_in
 from psdb_server.arguments.write_concerns import check_write_concern, parse_write_concern
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.middleware import Run
@@ -72,7 +73,7 @@ class WriteLayers:
         """
 
         async def timed(request: Request) -> Reply:
-            with LoggedCommand(_routed_name(request)):
+            with LoggedCommand(_routed_name(request), mark_in(request.body.get("comment"))):
                 reply: Reply = await run(request)
             op, engine = request.op, self._storage.engine
             if request.command.commits_itself:

@@ -14,6 +14,7 @@ from psdb_base.encoding.wide_documents import WideDocument
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import Pause, pausable
+from psdb_base.undo_marks import EXPECTED_FIELD
 from psdb_query.context import CompileContext
 from psdb_query.filters.shapes import id_key, parameterize_simple
 from psdb_query.updates import Update
@@ -146,7 +147,7 @@ class StatementCompiler:
                 Code.FAILED_TO_PARSE, "Update argument must be either an object or an array"
             )
         if constants is not None and type(spec) is not list:
-            raise MongoError(51198, "Constant values may only be specified for pipeline updates")
+            statement.expected, constants = _expected_digest(constants, statement), None
         supplied = bool(source.get("upsertSupplied"))
         if supplied and not statement.upsert:
             raise MongoError(
@@ -213,6 +214,14 @@ def check_retryable(source: Document) -> None:
         raise MongoError(
             Code.INVALID_OPTIONS, f"Cannot use (or request) retryable writes with {option}"
         )
+
+
+def _expected_digest(constants: Document, statement: Statement) -> bytes:
+    """Return the only constant that an update without a pipeline may have: that of an undo."""
+    digest = constants.get(EXPECTED_FIELD)
+    if type(digest) is not bytes or len(constants) != 1 or statement.multi:
+        raise MongoError(51198, "Constant values may only be specified for pipeline updates")
+    return digest
 
 
 def _has_options(source: Document) -> bool:

@@ -12,9 +12,11 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base import undo_marks
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.wide_documents import WideDocument, fields_of
+from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
 from psdb_base.scheduling.pausing import LARGE_BYTES, TooLongError, pausable, within_slice
 from psdb_query.context import CompileContext, Env
@@ -82,6 +84,7 @@ class Statement(Struct):
         constants: The variables of a pipeline update, in addition to those of the command.
         update: None for a delete.
         wide: The replacement, if `update` replaces only `_id`.
+        expected: The digest of the only version that an undo's replacement may replace.
         needs_env: The update reads variables or the time.
         may_be_slow: One document could take long without a pause point, as under a pattern.
         projection: The `fields` of `findAndModify`.
@@ -107,6 +110,7 @@ class Statement(Struct):
     update: Update | None = None
     upsert: bool = False
     wide: WideDocument | None = None
+    expected: bytes | None = None
     needs_env: bool = False
     may_be_slow: bool = False
     projection: Projection | None = None
@@ -267,6 +271,8 @@ class Statement(Struct):
         if update is None:
             olds = [record.peek()] if self.projection is not None else []
             return Batch("delete", records=[record], olds=olds)
+        if self.expected is not None and undo_marks.digest(record.raw) != self.expected:
+            raise MongoError(Code.NO_MATCHING_DOCUMENT, "The document is not the expected version")
         if self.wide is not None:
             old = fields_of(record.raw, ["_id"]) if record.is_plain else record.peek()
             identifier = update.apply(old, {})["_id"]

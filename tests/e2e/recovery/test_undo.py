@@ -6,16 +6,16 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from bson import Decimal128, Int64, Timestamp, json_util
-from pymongo import DeleteOne, InsertOne, MongoClient, UpdateOne
+from pymongo import InsertOne, MongoClient, UpdateOne
 from pymongo.errors import OperationFailure
 
-from psdb.recovery.undo import rebuilding, writer
+from psdb.recovery.undo import definitions, rebuilding, writer
 from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.encoding.bson_codec import encode
 from support.backup_kit import good
 from support.backup_kit import psdb as tool
 from support.slices import long
-from support.undo_kit import deployed, insert_exactly, move, spread, stored
+from support.undo_kit import deployed, insert_exactly, interrupt, moment, move, spread, stored
 from support.waiting import wait_until
 
 ODD = (
@@ -51,18 +51,11 @@ def transactions(site):
     return run
 
 
-def interrupt(monkeypatch, module, name, calls):
-    """Make a function act as if the user pressed Ctrl-C after some of its calls."""
-    original, left = getattr(module, name), iter(range(calls - 1))
-
-    def interrupting(*arguments):
-        result = original(*arguments)
-        if next(left, None) is None:
-            monkeypatch.undo()
-            raise KeyboardInterrupt
-        return result
-
-    monkeypatch.setattr(module, name, interrupting)
+def run_printed(client, said):
+    """Run the commands that the result of an undo recommends."""
+    result = said.partition("Result:")[2]
+    for name, command in re.findall(r'SiblingDB\("(.+?)"\).*deserialize\((.*)\)\)', result):
+        client[name].command(json_util.loads(command))
 
 
 def test_deleted_documents_return_bit_for_bit_despite_a_validator(site, db):
@@ -95,13 +88,16 @@ def test_later_writes_stay_and_conflicts_can_be_imported(site, db):
     db.o.delete_one({"_id": 4})
     code, said = site.undo(name)
     assert [list(one.items())[1:] for one in db.o.find()] == [
-        [("a", a), ("gone", 1), ("b", b)] for a, b in ((0, 0), (1, "later"), (-1.0, 2), (3, 3))
+        [("a", 0), ("gone", 1), ("b", 0)],
+        [("a", 1), ("gone", 1), ("b", "later")],
+        [("a", -1.0), ("b", 2), ("new", 1)],
+        [("a", 3), ("b", 3), ("new", 1)],
     ]
     assert code == 1
-    assert "1 document reverted in part (changed since)" in said
+    assert "2 documents left alone (changed since)" in said
     good(*shlex.split(said.splitlines()[-1])[1:])
     assert list(db.o_earlier.find().sort("_id")) == [
-        {"_id": n, "a": n, "gone": 1, "b": n} for n in (2, 4)
+        {"_id": n, "a": n, "gone": 1, "b": n} for n in (2, 3, 4)
     ]
 
 
@@ -227,15 +223,15 @@ def test_a_transaction_is_reversed_wholly_or_not_at_all(site, db, transactions):
     before = state()
     transactions(mistake)
     name = site.last(db)
-    for obstruct, clear in (
-        (UpdateOne({"_id": 1}, {"$inc": {"v": 1}}), UpdateOne({"_id": 1}, {"$inc": {"v": -1}})),
-        (InsertOne({"_id": 1, "u": 0}), DeleteOne({"_id": 1})),
+    for obstruct, collection in (
+        (UpdateOne({"_id": 1}, {"$inc": {"v": 1}}), db.a),
+        (InsertOne({"_id": 1, "u": 0}), db.b),
     ):
-        collection = db.a if type(obstruct) is UpdateOne else db.b
+        since = moment()
         collection.bulk_write([obstruct])
         obstructed = state()
         assert (site.undo(name)[0], state(), len(site.reported(name))) == (1, obstructed, 3)
-        collection.bulk_write([clear])
+        site.undone(f"--since={since}", f"--namespace={db.name}")
     site.undone(name)
     assert state() == before
 
@@ -265,18 +261,18 @@ def test_a_dropped_collection_returns_with_its_definition(site, db):
     db.command("collMod", "o", index={"name": "u_1", "hidden": True})
     db.o.create_search_index({"name": "text", "definition": {"mappings": {"dynamic": True}}})
     db.o.delete_one({"_id": 3})
-    before = stored(db.o), db.o.options(), db.o.index_information()
     db.o.create_index("at", expireAfterSeconds=60)
+    before = stored(db.o), db.o.options(), db.o.index_information()
     db.o.drop()
-    said = site.undone(name := site.last(db))
+    run_printed(site.client, site.undone_but("expiry stays off", name := site.last(db)))
     assert (stored(db.o), db.o.options(), db.o.index_information()) == before
     assert [row["name"] for row in db.o.list_search_indexes()] == ["text"]
-    assert '"expireAfterSeconds":60' in said
+    assert "Nothing to do" in site.undone(name)
     db.o.delete_one({"_id": 0})
-    assert "has already returned" in site.undone(name)
+    site.undone_but("1 document left alone (deleted since)", name)
     assert (db.list_collection_names(), len(stored(db.o))) == (["o"], 3)
     db.o.drop()
-    assert "dropped again" in site.undone(name)
+    site.undone_but("dropped again", name)
     assert db.list_collection_names() == []
 
 
@@ -295,35 +291,37 @@ def test_a_dropped_database_returns_beside_a_new_collection(site, db):
     before, limits = [stored(db[one]) for one in names], db.capped.options()
     site.client.drop_database(db)
     db.plain.insert_one({"_id": 2})
-    said = site.undone(name := site.last(db))
-    assert f"has returned as {db.name}.plain_restored" in said
+    site.undone_but(f"has returned as {db.name}.plain_restored", name := site.last(db))
     assert (list(db.plain.find()), list(db.plain_restored.find())) == ([{"_id": 2}], [{"_id": 1}])
     assert [stored(db[one]) for one in names if one != "view"] == before[:1] + before[2:]
     assert (db.capped.options(), db.view.options()["viewOn"]) == (limits, "plain")
     assert "expireAfterSeconds" not in db.series.options()
     listed = sorted(db.list_collection_names())
-    site.undone(name)
-    assert sorted(db.list_collection_names()) == listed
+    db["system.js"].delete_one({})
+    site.undone_but("deleted since", name)
+    assert (sorted(db.list_collection_names()), stored(db["system.js"])) == (listed, [])
 
 
-def test_a_failed_command_is_printed_for_the_returned_collection(site, db, monkeypatch):
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_what_has_failed_is_printed_and_returns_later(site, db, monkeypatch, is_repeated):
     db.o.insert_one({"k": 1})
     db.o.create_index("k")
     if is_sharded := site.topology == "two shards":
         site.client.admin.command("shardCollection", db.o.full_name, key={"k": 1})
     db.o.drop()
     db.o.insert_one({})  # as a running application does
-    run = rebuilding._run
+    run = definitions.run_command
 
     def refuse_some(client, name, command):
         if next(iter(command)) in ("createIndexes", "shardCollection"):
             raise OperationFailure("refused")
         run(client, name, command)
 
-    monkeypatch.setattr(rebuilding, "_run", refuse_some)
-    code, said = site.undo(site.last(db))
-    for name, command in re.findall(r'SiblingDB\("(.+?)"\).*deserialize\((.*)\)\)', said):
-        site.client[name].command(json_util.loads(command))
+    for module in (definitions, rebuilding):
+        monkeypatch.setattr(module, "run_command", refuse_some)
+    code, said = site.undo(name := site.last(db))
+    monkeypatch.undo()
+    site.undo(name) if is_repeated else run_printed(site.client, said)
     assert (code, list(db.o.index_information())) == (1, ["_id_"])
     assert "k_1" in db.o_restored.index_information()
     if is_sharded:
@@ -344,24 +342,31 @@ def test_a_replaced_collection_returns_under_another_name(site, db, how):
         rename = {"to": f"{db.name}.o", "dropTarget": True}
         site.client.admin.command("renameCollection", f"{other.name}.new", **rename)
     assert len(site.rows(db)) == 1
-    site.undone(site.last(db))
+    site.undone_but("not under its own name", name := site.last(db))
     assert (len(stored(db.o)), len(stored(db.o_restored))) == (1, 3)
     assert ("new" in other.list_collection_names()) == (how == "$out")
+    db.o_restored.rename("o", dropTarget=True)
+    site.undone(name)
 
 
-def test_dropped_indexes_return_unless_they_expire_documents(site, db):
+def test_dropped_indexes_return_without_expiry_and_only_once(site, db):
     db.o.create_index("a", unique=True, sparse=True)
     db.o.create_index([("b", "text")])
+    db.o.create_index("at", expireAfterSeconds=1, unique=True, sparse=True)
     before = db.o.index_information()
-    db.o.create_index("at", expireAfterSeconds=1)
     db.o.drop_indexes()
     name = site.last(db)
     db.o.insert_many({"a": 1} for _ in range(2))
-    code, said = site.undo(name)
-    assert (code, "the index a_1 of" in said, "expireAfterSeconds" in said) == (1, True, True)
+    said = site.undone_but("the index a_1 of", name)
+    expiring = db.o.index_information()["at_1"]
+    assert (expiring["unique"], "expireAfterSeconds" in expiring) == (True, False)
     db.o.delete_one({})
+    run_printed(site.client, said)
     site.undone(name)
     assert db.o.index_information() == before
+    db.o.drop_index("a_1")
+    site.undone_but("dropped again since", name)
+    assert "a_1" not in db.o.index_information()
 
 
 def test_writes_follow_a_rename_and_an_undone_drop(site, db):
@@ -416,7 +421,7 @@ def test_special_collections_are_refused(site, db):
     [
         ("delete", writer, "write", 1),
         ("drop", writer, "write", 1),
-        *(long("drop", rebuilding, "_run", calls) for calls in (1, 2, 3)),
+        *(long("drop", rebuilding, "run_command", calls) for calls in (1, 2, 3)),
     ],
 )
 def test_the_same_command_finishes_an_interrupted_undo(
@@ -469,10 +474,12 @@ class TestShards:
         name = site.last(db)
         site.client.admin.command("split", db.o.full_name, middle={"k": 8})
         move(db.o, {"k": 8})
+        since = moment()
         db.o.insert_one({"_id": 7, "k": 12})  # not on the shard to which 7 would return
+        until = moment()
         assert site.undo(name)[0] == 1
         assert site.reported(name) == [{"_id": 7, "k": 7, "v": 1}]
-        db.o.delete_one({"_id": 7})
+        site.undone(f"--since={since}", f"--namespace={db.name}", f"--until={until}")
         site.undone(name)
         assert sorted(stored(db.o)) == before
 
@@ -489,7 +496,7 @@ class TestShards:
         before = sorted(stored(db.o))
         db.new.insert_one({})
         db.new.rename("o", dropTarget=True)
-        site.undone(site.last(db))
+        site.undone_but("not under its own name", site.last(db))
         assert sorted(stored(db.o_restored)) == before
 
     def test_dropped_time_series_and_hashed_collections(self, site, db):

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 import psdb
-from psdb.launch import listeners
+from psdb.launch import server_file
 from psdb_store.log import history
 from support import tls_kit
 from support.backup_kit import good
@@ -19,6 +19,7 @@ from support.manual_cluster import ByHand
 from support.recovery_kit import insert, snapshot
 from support.slices import long
 from support.undo_kit import deployed, spread, stored
+from support.waiting import wait_until
 
 
 def lose(db, documents=5):
@@ -56,7 +57,7 @@ def test_a_cluster_must_run_again(tmp_path, topology):
 @pytest.mark.parametrize("sees_ports", [True, long(False)])
 def test_the_server_of_a_copy_is_refused(tmp_path, topology, sees_ports, monkeypatch):
     if not sees_ports:
-        monkeypatch.setattr(listeners, "of_lock_holder", lambda _: [])
+        monkeypatch.setattr(server_file, "read", lambda _: None)
     with deployed(tmp_path / "data", topology) as site:
         lose(db := site.client.shop)
         name = site.last(db)
@@ -197,7 +198,7 @@ def test_a_backup_supplies_the_definitions_that_an_earlier_undo_lacked(short, tm
     assert short.undo(name)[0] == 1
     assert db.list_collection_names() == ["capped"]
     for _ in range(2):
-        short.undone(name, "--backup", str(tmp_path / "backup"))
+        short.undone_but("not under its own name", name, "--backup", str(tmp_path / "backup"))
         assert (
             stored(db.capped_restored),
             db.capped_restored.options(),
@@ -253,6 +254,66 @@ def test_a_server_that_presents_an_older_version(tmp_path, version):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("topology", ["psdb.open", "standalone", "two shards"])
+def test_the_backup_that_was_restored_supplies_the_history(tmp_path, topology):
+    backup = str(tmp_path / "backup")
+    with deployed(tmp_path / "original", topology) as site:
+        site.client.shop.o.insert_many({"_id": n} for n in range(4))
+        if topology == "two shards":
+            spread(site.client.shop.o, "_id", 2)
+    good("backup", backup, f"--dbpath={site.path}")
+    good("restore", backup, f"--dbpath={tmp_path / 'data'}")
+    with deployed(tmp_path / "data", topology) as site:
+        site.client.shop.o.delete_many({})
+        site.undone_but("The backup that was restored", name := site.last(site.client.shop))
+        site.undone(name, "--backup", backup)
+        assert len(stored(site.client.shop.o)) == 4
+
+
+@pytest.mark.long
+def test_a_command_that_began_before_the_journal_is_not_reported_as_undone(tmp_path):
+    with deployed(tmp_path / "data", "two shards", "--oplogSize", "4") as site:
+        db = site.client.shop
+        db.create_collection("o", changeStreamPreAndPostImages={"enabled": True})
+        spread(db.o, "_id", 0)
+        db.o.insert_many({"_id": n, "text": "x" * 100_000} for n in range(200))
+        db.o.delete_many({})  # its pre-images fill more than a segment
+
+        def is_trimmed():
+            site.client.admin.command("fsync")
+            journals = (path.read_bytes() for path in site.path.glob("shard*/journal/*.jsonl"))
+            return sum(data.count(b'{"op":"d","ns":"shop.o"') for data in journals) < 200
+
+        wait_until(is_trimmed, "the first deletions are trimmed")
+        site.undone_but("may no longer have the first", site.last(db))
+        assert 0 < len(stored(db.o)) < 200
+
+
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux" or os.geteuid(), reason="it needs root on Linux")
+def test_root_without_capabilities_finds_the_server_of_another_user(tmp_path):
+    with deployed(tmp_path / "data", "standalone") as site:
+        lose(db := site.client.shop)
+        # `/proc` hides the sockets of a process that has more capabilities, as of another user's.
+        confined = ["setpriv", "--bounding-set=-sys_ptrace", sys.executable, "-m", "psdb"]
+        arguments = ["undo", site.last(db), f"--dbpath={site.path}", f"--out={tmp_path}", "--yes"]
+        subprocess.run([*confined, *arguments], check=True)
+        assert len(stored(db.o)) == 5
+
+
+@pytest.mark.long
+def test_the_file_of_a_server_counts_only_beside_its_own_lock(tmp_path):
+    with deployed(tmp_path / "data", "standalone") as site:
+        site.client.admin.command("fsync", lock=True)
+        shutil.copytree(site.path, tmp_path / "copy")
+        site.client.admin.command("fsyncUnlock")
+        good("backup", str(tmp_path / "backup"), f"--uri={site.uri}")
+        assert f"mongodb://{server_file.read(site.path).addresses[0]}" in site.uri
+        assert server_file.read(tmp_path / "copy") is None
+    assert list(tmp_path.rglob(server_file.FILE)) == [tmp_path / "copy" / server_file.FILE]
+
+
+@pytest.mark.long
 def test_the_backup_of_another_deployment_is_refused(short, tmp_path):
     insert(tmp_path / "other", range(3))
     good("backup", str(tmp_path / "foreign"), "--dbpath", str(tmp_path / "other"))
@@ -297,6 +358,11 @@ def test_a_restore_names_what_it_lacks(short, tmp_path):
         (["--yes"], "--yes needs the NAME"),
         (["1767225600:3", "--last", "0"], "--last applies only to the list"),
         (["--last", "-1"], "negative"),
+        (["--since", "2026-01-01"], "--since needs --namespace"),
+        (["--until", "2026-01-01"], "--until needs --since"),
+        (["1767225600:3", "--since", "2026-01-01"], "omit it, or the NAME"),
+        (["--since=2026-01-01", "--namespace=a", "--operation=drop"], "does not reverse a drop"),
+        (["1767225600:3", "--ignoreField", "_id"], "besides _id"),
         ([], "is not a data directory"),
     ],
 )

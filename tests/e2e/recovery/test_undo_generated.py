@@ -1,169 +1,293 @@
-"""Generated writes, a mistake, and further writes, also during its undo.
+"""Generated writes with few distinct values, two mistakes among them, and their undos.
 
-Afterward each field that the mistake changed has its earlier bytes or is reported, and nothing else
-has changed. The model is the collection itself, read before and after each write.
+`Model` predicts each document and the exit code. It knows the writes only from reading the
+collection around each, and so has no journal, no marks and no migrations.
 """
 
 import random
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 
 import pytest
-from bson import DatetimeMS, Decimal128, Int64, Timestamp
-from pymongo import DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne
+from pymongo import DeleteMany, DeleteOne, InsertOne, MongoClient, ReplaceOne, UpdateMany, UpdateOne
 from pymongo.errors import OperationFailure
 
-from psdb.recovery.undo import writer
+from psdb.launch import cluster_file
+from psdb.recovery.undo import primaries, writer
 from psdb_base.encoding import bson_codec
 from support.slices import long, seeds
-from support.undo_kit import deployed, move, spread, stored
+from support.undo_kit import deployed, interrupt, moment, move, move_primary, spread, stored, trim
 
-IDS = 40
-VALUES = (0, 1, 1.0, Int64(1), -0.0, Decimal128("1.0"), "a", None, [1, [2]], {"x": Timestamp(0, 0)})
-TWINS = (1.0, Int64(1))
-"""Equal values of one size, which only their type tells apart."""
-EXISTS = ""
-"""Stands for the document itself among the names of its fields."""
+IDS = 16
+VALUES = (0, 1, 1.0, [0], [1])
+FIELDS = ("a", "b", "o.x", "o.y", "at")
+SEEDS = seeds("PSDB_UNDO_SEEDS", 3, 12)
+OBJECT = "object"
 
 
-@pytest.fixture(
-    scope="module",
-    params=["psdb.open", *map(long, ("one process", "standalone", "replica set", "two shards"))],
-)
+def flat(value, path=()):
+    """Return the values of a document by their paths. That of an object is just its kind."""
+    if value is None:
+        return {}
+    if not isinstance(value, dict):
+        return {path: repr(value)}
+    inner = (flat(one, (*path, name)).items() for name, one in value.items())
+    return {path: OBJECT} | {key: one for some in inner for key, one in some}
+
+
+def overlap(one, other):
+    return one[: len(other)] == other[: len(one)]
+
+
+@dataclass(eq=False)
+class Event:
+    """One write to one document, or its reversal of other events."""
+
+    before: dict
+    after: dict
+    mistake: object = None
+    is_known: bool = True
+    reverses: list = field(default_factory=list)
+
+    @property
+    def paths(self):
+        names = self.before | self.after
+        return {path for path in names if self.before.get(path) != self.after.get(path)}
+
+    @property
+    def kind(self):
+        return "update" if self.before and self.after else "delete" if self.before else "insert"
+
+
+class Model:
+    def __init__(self, collection, unknown=()):
+        self.collection, self.unknown = collection, set(unknown)
+        self.events = {n: [] for n in range(IDS)}
+        self.documents = self.read()
+
+    def read(self):
+        found = [bson_codec.decode(raw) for raw in stored(self.collection)]
+        assert len({one["_id"] for one in found}) == len(found)
+        return {n: {} for n in range(IDS)} | {one["_id"]: flat(one) for one in found}
+
+    def record(self, mistake=None, kind=None, *, is_whole=False):
+        """Note the latest write. `is_whole` means that it is logged as a whole document."""
+        for n, after in self.read().items():
+            if after != self.documents[n]:
+                event = Event(self.documents[n], after, mistake, n not in self.unknown)
+                event.mistake = mistake if kind in (None, event.kind) else None
+                self.events[n].append(event)
+                if is_whole or not after:
+                    self.unknown.discard(n)
+            self.documents[n] = after
+
+    def record_undo(self, mistake, ignored):
+        """Note the reversals. A field that was ignored keeps the writes that changed it."""
+        for n, after in self.read().items():
+            if after != self.documents[n]:
+                undone = {one for event in self.events[n] for one in event.reverses}
+                own = [one for one in self.events[n] if one.mistake is mistake]
+                pairs = [(one, path) for one in own for path in one.paths - ignored]
+                reverses = [pair for pair in pairs if pair not in undone]
+                self.events[n].append(Event(self.documents[n], after, reverses=reverses))
+            self.documents[n] = after
+
+    def predict(self, n, mistake, ignored):
+        """Return what an undo makes of a document, or None if it must leave it alone."""
+        events, result = self.events[n], dict(self.documents[n])
+        if not (own := [one for one in events if one.mistake is mistake]):
+            return result
+        if not all(one.is_known for one in own):
+            return None
+        events = events[events.index(own[0]) :]
+        void = set()
+        for event in events:
+            for pair in (pair for pair in event.reverses if pair[0] in events):
+                void |= {pair, (event, pair[1])}
+        for path in {path for one in own for path in one.paths} - ignored:
+            writes = [one for one in own if path in one.paths]
+            left = [one for one in writes if (one, path) not in void]
+            first, last = (left or writes)[0], (left or writes)[-1]
+            cancel = first.before.get(path) == last.after.get(path)
+            later = events[events.index(writes[0]) : events.index(last) if cancel else None]
+            for other in (one for one in later if one not in own):
+                changed = (one for one in other.paths - ignored if (other, one) not in void)
+                if any(overlap(path, one) for one in changed):
+                    return None
+            if left and not cancel:
+                result[path] = first.before.get(path)
+        if result.get(()) and not self.documents[n]:  # it returns with its ignored fields
+            deleted = next(one.before for one in reversed(events) if one.before)
+            result |= {path: deleted.get(path) for path in ignored}
+        return {path: one for path, one in result.items() if one} if result.get(()) else {}
+
+
+@dataclass(eq=False)
+class Mistake:
+    arguments: list = field(default_factory=list)
+    is_transaction: bool = False
+
+
+def document(rng, n):
+    fields = {name: rng.choice(VALUES) for name in ("a", "b", "at") if rng.random() < 0.8}
+    nested = {"o": {name: rng.choice(VALUES) for name in "xy"}} if rng.random() < 0.8 else {}
+    return {"_id": n, "k": n, **fields, **nested}
+
+
+def update(rng):
+    name, value = rng.choice(FIELDS), rng.choice(VALUES)
+    changes = [{"$set": {name: value}}] * 4 + [{"$unset": {name: 1}}, {"$unset": {"o": 1}}]
+    return rng.choice([*changes, {"$set": {"a": value, "at": rng.choice(VALUES)}}])
+
+
+def single_write(rng):
+    n = rng.randrange(IDS)
+    replacing = ReplaceOne({"k": n}, document(rng, n), upsert=True)
+    others = [InsertOne(document(rng, n)), DeleteOne({"k": n}), replacing]
+    return rng.choice([UpdateOne({"k": n}, update(rng))] * 3 + others)
+
+
+class Scenario:
+    """One seed on one collection."""
+
+    def __init__(self, site, collection, seed, monkeypatch, unknown=()):
+        self.site, self.collection, self.monkeypatch = site, collection, monkeypatch
+        self.rng, self.is_sharded = random.Random(seed), False
+        if site.topology == "two shards" and seed % 3:
+            spread(collection, "k", IDS // 2)
+            self.is_sharded = True
+        self.model = Model(collection, unknown)
+
+    def write(self, count, mistake=None, kind=None):
+        for _ in range(count):
+            request = single_write(self.rng)
+            with suppress(OperationFailure):  # a duplicate `_id`
+                self.collection.bulk_write([request])
+            self.model.record(mistake, kind, is_whole=type(request) in (InsertOne, ReplaceOne))
+
+    def go_on(self):
+        """Write, and move the documents between those writes."""
+        self.write(self.rng.choice((0, 3, 8)))
+        if self.is_sharded:
+            middle = {"k": self.rng.randrange(IDS)}
+            with suppress(OperationFailure):  # it is a bound already
+                self.site.client.admin.command("split", self.collection.full_name, middle=middle)
+            move(self.collection, middle, _waitForDelete=True)
+        elif self.site.topology == "two shards":
+            move_primary(self.collection.database)
+        self.write(self.rng.choice((0, 3)))
+
+    def err(self):
+        """Make a mistake, which is a command, a transaction or a script. Return it."""
+        rng, mistake, collection = self.rng, Mistake(), self.collection
+        if rng.random() < 0.4:
+            since, kind = moment(), rng.choice((None, None, "update", "delete"))
+            self.write(12, mistake, kind)
+            mistake.arguments = [f"--since={since}", f"--until={moment()}"]
+            mistake.arguments += [f"--namespace={collection.full_name}"]
+            mistake.arguments += [f"--operation={kind}"] if kind else []
+        else:
+            many = {"k": {"$mod": [rng.randint(1, 3), 0]}}
+            request = rng.choice([UpdateMany(many, update(rng))] * 3 + [DeleteMany(many)])
+            mistake.is_transaction = self.site.topology != "standalone" and rng.random() < 0.3
+            if mistake.is_transaction:
+                with self.site.client.start_session() as session:
+                    session.with_transaction(lambda s: collection.bulk_write([request], session=s))
+            else:
+                collection.bulk_write([request])
+            self.model.record(mistake)
+        if not any(one.mistake is mistake for some in self.model.events.values() for one in some):
+            self.write(3)
+            return self.err()
+        mistake.arguments = mistake.arguments or [self.site.last(collection.database)]
+        return mistake
+
+    def undo(self, mistake, *flags):
+        model, ignored = self.model, {("at",)} if self.rng.random() < 0.3 else set()
+        flags = (*flags, *["--ignoreField=at"] * len(ignored))
+        predicted = {n: model.predict(n, mistake, ignored) for n in range(IDS)}
+        has_conflict = None in predicted.values()
+        expected = {
+            n: model.documents[n]
+            if one is None or (has_conflict and mistake.is_transaction)
+            else one
+            for n, one in predicted.items()
+        }
+        if expected != model.documents and self.rng.random() < 0.3:
+            self.monkeypatch.setattr(writer, "_BATCH_DOCUMENTS", 2)
+            interrupt(self.monkeypatch, writer, "write", 1)
+            assert self.site.undo(*mistake.arguments, *flags)[0] == 130
+            assert all(one in (model.documents[n], expected[n]) for n, one in model.read().items())
+            model.record_undo(mistake, ignored)
+        code, said = self.site.undo(*mistake.arguments, *flags)
+        model.record_undo(mistake, ignored)
+        assert (model.documents, code) == (expected, has_conflict), said
+
+    def run(self):
+        self.go_on()
+        older = self.err()
+        self.go_on()
+        newer = self.err()
+        self.go_on()
+        for mistake in self.rng.choice(([newer, older], [newer, older], [older, newer, older])):
+            self.undo(mistake)
+        self.go_on()
+        for mistake in (newer, older):
+            self.undo(mistake)
+
+
+def filled(collection, seed):
+    rng = random.Random(seed)
+    collection.insert_many(document(rng, n) for n in range(IDS))
+    return collection
+
+
+@pytest.fixture(scope="module", params=["psdb.open", long("standalone"), long("two shards")])
 def site(request, tmp_path_factory):
     with deployed(tmp_path_factory.mktemp("undo") / "data", request.param) as deployment:
         yield deployment
 
 
-def document(rng, identifier):
-    fields = {name: rng.choice(VALUES) for name in rng.sample("abcd", rng.randrange(5))}
-    return {"_id": identifier, "k": identifier, "twin": TWINS[0], **fields}
+@pytest.mark.sweep
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_model_predicts_each_undo(site, seed, monkeypatch):
+    Scenario(site, filled(site.new_database().o, seed), seed, monkeypatch).run()
 
 
-def write(rng, *, is_wide=False, **namespace):
-    one, name = rng.randrange(IDS), rng.choice("abcd")
-    many = {"k": {"$mod": [rng.randint(1, 4) if is_wide else IDS // 2, 0]}}
-    update = rng.choice(
-        [
-            {"$set": {name: rng.choice(VALUES), "e": rng.choice(VALUES)}},
-            {"$unset": {name: 1}, "$inc": {"n": 1}},
-            {"$rename": {name: "e"}},
-            {"$push": {"nested.list": rng.choice(VALUES)}},
-            [{"$project": {name: 1, "k": 1}}],
-        ]
-    )
-    wide = [UpdateMany(many, update, **namespace)] * 3 + [DeleteMany(many, **namespace)]
-    narrow = [
-        InsertOne(document(rng, one)),
-        UpdateOne({"k": one}, update),
-        ReplaceOne({"k": one}, document(rng, one), upsert=True),
-        DeleteOne({"k": one}),
-    ]
-    return rng.choice(wide if is_wide else wide + narrow * 3)
+@pytest.mark.long
+def test_with_a_trimmed_journal(tmp_path, monkeypatch):
+    with deployed(tmp_path / "data", "standalone", "--oplogSize", "4") as site:
+        collections = {seed: filled(site.new_database().o, seed) for seed in range(3)}
+        trim(site)
+        for seed, collection in collections.items():
+            Scenario(site, collection, seed, monkeypatch, unknown=range(IDS)).run()
 
 
-def run(collection, requests):
-    with suppress(OperationFailure):  # a duplicate `_id`
-        collection.bulk_write(requests)
+@contextmanager
+def lagging(member):
+    with MongoClient(member.address, directConnection=True) as client:
+        client.admin.command("fsync", lock=True)
+        try:
+            yield
+        finally:
+            client.admin.command("fsyncUnlock")
 
 
-def fields(collection):
-    """Return the bytes of each field, by `_id` and name."""
-    found = {}
-    for raw in stored(collection):
-        identifier = bson_codec.decode(raw)["_id"]
-        assert (identifier, EXISTS) not in found
-        found[identifier, EXISTS] = True
-        found |= {(identifier, name): (kind, value) for name, kind, value in bson_codec.fields(raw)}
-    return found
-
-
-def differences(one, other):
-    return {place for place in one | other if one.get(place) != other.get(place)}
-
-
-def migrate(rng, collection):
-    middle = {"k": rng.randrange(IDS)}
-    with suppress(OperationFailure):  # it is a bound already
-        collection.database.client.admin.command("split", collection.full_name, middle=middle)
-    move(collection, middle, _waitForDelete=True)
-
-
-@pytest.mark.parametrize("seed", seeds("PSDB_UNDO_SEEDS", 3, 20))
-def test_each_field_returns_or_is_reported(site, seed, monkeypatch):
-    rng, db, is_sharded = random.Random(seed), site.new_database(), site.topology == "two shards"
-    db.o.insert_many(document(rng, n) for n in range(IDS))
-    if is_sharded:
-        spread(db.o, "k", IDS // 2)
-    for _ in range(2):
-        run(db.o, [write(rng) for _ in range(10)])
-        migrate(rng, db.o) if is_sharded else None
-    db.o.replace_one({"k": 0}, {"_id": 0, "k": 0, "first": 1, "at": DatetimeMS(0)}, upsert=True)
-    before, is_transaction = fields(db.o), site.topology != "standalone" and seed % 3 == 2
-    update = UpdateMany({"k": 0}, {"$inc": {"first": 1}})
-    if is_transaction:
-        with site.client.start_session() as session, session.start_transaction():
-            db.o.bulk_write([update], session=session)
-            db.o.bulk_write([write(rng, is_wide=True), write(rng, is_wide=True)], session=session)
-            db.o.insert_one(document(rng, IDS), session=session)
-    elif seed % 3 == 1:  # one command with several kinds of writes
-        ns = {"namespace": db.o.full_name}
-        inserts = [InsertOne(document(rng, n), **ns) for n in (-1, IDS)]
-        update = UpdateMany({"k": 0}, {"$inc": {"first": 1}}, **ns)
-        site.client.bulk_write([*inserts, update, write(rng, is_wide=True, **ns)])
-    else:  # one command, whose statements may change one document repeatedly
-        first = write(rng, is_wide=True)
-        more = [one for one in (update, write(rng, is_wide=True)) if type(one) is type(first)]
-        db.o.bulk_write([*more, first])
-    after, name = fields(db.o), site.last(db)
-    expiring = {0} if seed % 4 == 1 else set()  # in the earlier version, but not in the present one
-    if expiring:
-        db.o.create_index("at", expireAfterSeconds=0, partialFilterExpression={"first": 1})
-    run(db.o, [write(rng) for _ in range(rng.choice((1, 8)))])
-    migrate(rng, db.o) if is_sharded else None
-
-    # The value that the last other client has left in each field.
-    expected, raced, send = fields(db.o), set(), writer.write
-    start = dict(expected)
-
-    def send_after_another_client(*arguments):
-        if not is_transaction:  # that client would wait for the transaction's locks
-            earlier = fields(db.o)
-            retyping = UpdateMany({"k": {"$mod": [7, 0]}}, {"$set": {"twin": TWINS[1]}})
-            run(db.o, [retyping, *(write(rng) for _ in range(3))])
-            later = fields(db.o)
-            changed = differences(earlier, later)
-            raced.update(identifier for identifier, _ in changed)
-            expected.update({place: later.get(place) for place in changed})
-        return send(*arguments)
-
-    monkeypatch.setattr(writer, "write", send_after_another_client)
-    code, said = site.undo(name)
-    monkeypatch.undo()
-
-    now, affected = fields(db.o), differences(before, after)
-    reported = {one["_id"]: one for one in site.reported(name)}
-    whole = {identifier for identifier, field in affected if field == EXISTS}
-    inserted = {identifier for identifier in whole if (identifier, EXISTS) not in before}
-    remaining = {identifier for identifier in inserted if (identifier, EXISTS) in now}
-    assert code == bool(reported or remaining), said
-    for place in differences(expected, now):
-        assert place in affected, f"{place} was not the mistake's"
-        assert now.get(place) == before.get(place)
-        assert expected.get(place) == after.get(place), f"a later write of {place} is lost"
-    for place in affected:
-        identifier = place[0]
-        if identifier not in raced and (identifier, EXISTS) in before:
-            assert now.get(place) == before.get(place) or identifier in reported, place
-            has_stayed = start.get(place) == after.get(place) and identifier not in whole | expiring
-            if has_stayed and (identifier, EXISTS) in start and not is_transaction:
-                assert now.get(place) == before.get(place), place
-    for identifier, version in reported.items():
-        assert {(identifier, field) for field in (EXISTS, *version)} == {
-            place for place in before if place[0] == identifier
-        }
-    assert not (expiring and db.o.find_one({"first": 1, "at": {"$exists": True}}))
-    if is_transaction and code:
-        assert now == start
-    if not raced:
-        assert site.undo(name)[0] == code
-        assert fields(db.o) == now
+@pytest.mark.long
+def test_with_the_directory_of_a_lagging_member(tmp_path, monkeypatch):
+    with deployed(tmp_path / "data", "replica set") as site:
+        primary, members = site.client.admin.command("hello")["me"], cluster_file.read(site.path)
+        member = next(one for one in members.values() if one.address != primary)
+        behind = site.path / member.name
+        for seed in range(3):
+            scenario = Scenario(site, filled(site.new_database().o, seed), seed, monkeypatch)
+            with lagging(member):
+                mistake = scenario.err()
+                scenario.write(8)
+                whole, site.path = site.path, behind
+                monkeypatch.setattr(primaries, "WAIT_SECONDS", 0.3)
+                site.undone_but("lags behind", *mistake.arguments)
+                monkeypatch.undo()
+                assert scenario.model.read() == scenario.model.documents
+            scenario.undo(mistake)  # which waits until the member has caught up
+            site.path = whole
