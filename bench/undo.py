@@ -1,10 +1,14 @@
-"""The time and peak memory of `psdb undo` for a large delete in a long journal.
+"""The time and peak memory of `psdb undo` for a large delete, and the cost of undoing updates.
 
     .venv/bin/python bench/undo.py [--documents 100000] [--journalMB 500] [--entryDocuments 20]
+        [--updates 60000]
 
 The journal is filled with other documents of the same collection, which the undo must skip. Its
 allowance is three times the time of `psdb journal`, plus twice that of importing the deleted
 documents. CPU times include the server's, so they hold on a busy machine too.
+
+The undo of an update, with its preview, may cost the server three times as much as a bulk write of
+replacements that check the changed field. That of a transaction must succeed with default limits.
 """
 
 from __future__ import annotations
@@ -14,12 +18,14 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import psutil
-from pymongo import MongoClient
+from pymongo import MongoClient, ReplaceOne
 
 PSDB = str(Path(sys.executable).with_name("psdb"))
 # A child's peak includes the memory that it inherits, so a small process starts the tool.
@@ -67,17 +73,61 @@ def main() -> None:
     parser.add_argument("--documents", type=int, default=100_000)
     parser.add_argument("--journalMB", type=int, default=500)
     parser.add_argument("--entryDocuments", type=int, default=20)
+    parser.add_argument("--updates", type=int, default=60_000)
     options = parser.parse_args()
+    with running() as (server, uri, dbpath):
+        compare_updates(server, uri, dbpath, options.updates)
+    with running() as (server, uri, dbpath):
+        compare(server, uri, dbpath, str(dbpath.with_name("lost.json")), options)
+
+
+@contextmanager
+def running() -> Iterator[tuple[psutil.Process, str, Path]]:
     with tempfile.TemporaryDirectory() as directory:
-        dbpath, file = Path(directory, "data"), f"{directory}/lost.json"
+        dbpath = Path(directory, "data")
         command = [PSDB, "up", "--port=0", f"--dbpath={dbpath}"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
             try:
                 assert process.stdout is not None
                 uri = next(line for line in process.stdout if "is ready" in line).split()[-1]
-                compare(psutil.Process(process.pid), uri, dbpath, file, options)
+                yield psutil.Process(process.pid), uri, dbpath
             finally:
                 process.terminate()
+
+
+def last_name(dbpath: Path) -> str:
+    listing = subprocess.check_output([PSDB, "undo", f"--dbpath={dbpath}", "--last=1"], text=True)
+    return listing.splitlines()[1].split()[0]
+
+
+def compare_updates(server: psutil.Process, uri: str, dbpath: Path, count: int) -> None:
+    def used() -> float:
+        return float(sum(server.cpu_times()[:2]))
+
+    def undo() -> float:
+        name, began = last_name(dbpath), used()
+        measure(server, "undo", name, f"--dbpath={dbpath}", "-y")
+        seconds = used() - began
+        assert orders.count_documents({"kind": "right"}) == count
+        return seconds
+
+    with MongoClient[Any](uri) as client:
+        orders, mistake = client.shop.orders, {"$set": {"kind": "wrong"}}
+        orders.insert_many(documents := [order(number, "right") for number in range(count)])
+        orders.update_many({}, mistake)
+        began = used()
+        orders.bulk_write(
+            [ReplaceOne({"_id": one["_id"], "kind": "wrong"}, one) for one in documents],
+            ordered=False,
+        )
+        replacing = used() - began
+        orders.update_many({}, mistake)
+        ratio = undo() / replacing
+        print(f"server's CPU time, undo of an update over replacements: {ratio:.2f} (at most 3)")
+        with client.start_session() as session, session.start_transaction():
+            orders.update_many({}, mistake, session=session)
+        ratio = undo() / replacing
+        print(f"the same for a transaction of {count:,} updates: {ratio:.2f}")
 
 
 def compare(
@@ -89,10 +139,10 @@ def compare(
         selection = ["--collection=orders", '--query={"kind": "lost"}', f"--out={file}"]
         subprocess.run([PSDB, "export", *target, *selection], check=True)
         client.shop.orders.delete_many({"kind": "lost"})
-        name = subprocess.check_output([PSDB, "undo", f"--dbpath={dbpath}", "--last=1"], text=True)
+        name = last_name(dbpath)
         journal = measure(server, "journal", f"--dbpath={dbpath}")
         loading = measure(server, "import", *target, "--collection=copy", f"--file={file}")
-        undo = measure(server, "undo", name.split("\n")[1].split()[0], f"--dbpath={dbpath}", "-y")
+        undo = measure(server, "undo", name, f"--dbpath={dbpath}", "-y")
         assert client.shop.orders.count_documents({"kind": "lost"}) == options.documents
     elapsed, cpu = (undo[n] / (3 * journal[n] + 2 * loading[n]) for n in range(2))
     print(f"undo over its allowance: {elapsed:.2f} elapsed, {cpu:.2f} in CPU time (at most 1)")

@@ -44,7 +44,7 @@ class Deployment:
 
     def undo(self, name, *flags):
         """Return the exit code and the output."""
-        return tool("undo", name, f"--dbpath={self.path}", f"--out={self.out}", "--yes", *flags)
+        return tool("undo", f"--dbpath={self.path}", f"--out={self.out}", "--yes", name, *flags)
 
     def undone(self, name, *flags):
         code, said = self.undo(name, *flags)

@@ -84,7 +84,8 @@ class Mistake:
         """Return whether a later entry belongs to it. A command can outlive its client."""
         if not self._may_select(line):
             return False
-        entry = Entry(log, line)
+        if (entry := Entry(log, line)).mark == self.selection.mark:
+            return False  # the undo's own write, on a shard whose clock is behind the range's end
         return any(self.selects(entry, position) for position in range(len(entry.effects)))
 
     def drops_in_range(self) -> list[CatalogEffect]:

@@ -19,11 +19,16 @@ ABSENT: Final = b""
 OBJECT: Final = b"{}"
 ROOT: Final[Path] = ()
 _OBJECT_TYPE: Final = 3
+_ARRAY_TYPE: Final = b"\x04"
 
 
 def prefixes(path: Path) -> Iterator[Path]:
     """Yield the root, the paths of the objects that contain a field, and the field's own."""
     return (path[:length] for length in range(len(path) + 1))
+
+
+def is_array(value: bytes) -> bool:
+    return value.startswith(_ARRAY_TYPE)
 
 
 def differences(old: bytes | None, new: bytes | None) -> Differences:

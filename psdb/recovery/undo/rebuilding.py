@@ -85,7 +85,17 @@ class Rebuilding:
         is_pending = dropped.collection == staging or self._starts_anew
         self.returned_as = "" if is_pending else dropped.collection
         if self._definition.is_view:
-            self.returned_as = self.free_name() if self._is_taken(self.free_name()) else ""
+            self.returned_as = self._returned_view()
+
+    def _returned_view(self) -> str:
+        """A view has no staging name, so an equal one since the drop counts as its return."""
+        if self._is_taken(ns := self.free_name()):
+            return ns
+        created = self._lineage.last_creation(self.dropped.ns)
+        if created is None or created.at < self.dropped.at:
+            return ""
+        is_equal = created.change["options"] == self.dropped.options
+        return self._lineage.present_name(self.dropped.ns, created.at) if is_equal else ""
 
     @property
     def target(self) -> Target | None:
@@ -109,7 +119,7 @@ class Rebuilding:
         completion = Completion(self._client, ns, later)
         if is_staging(ns):
             completion.shortfalls.append(f"{own} has returned, but was dropped again; undo that")
-        elif not (self._definition.is_view or self._name == STORED_FUNCTIONS):
+        elif self._name != STORED_FUNCTIONS:
             completion.want_definition(
                 self._definition, has_options=self.dropped.options is not None
             )

@@ -97,8 +97,8 @@ def reverse(change: Change, candidates: Sequence[bytes], ignored: Collection[Pat
         return unchanged
     if values.get(ROOT) == ABSENT:
         return Reversal(change, present, None)
-    if ignored and (blocked := _keep_ignored(values, present or _deleted_version(change), ignored)):
-        return unchanged.refused(CHANGED, blocked)
+    if ignored and not _keep_ignored(values, present or _deleted_version(change), ignored):
+        return unchanged.refused("an ignored field is within a value that would be replaced")
     target = paths.with_values(present, values, change.before)
     if change.before is not None and not paths.differences(target, change.before):
         return Reversal(change, present, change.before)
@@ -210,17 +210,19 @@ def _deleted_version(change: Change) -> bytes | None:
 
 def _keep_ignored(
     values: dict[Path, bytes], source: bytes | None, ignored: Collection[Path]
-) -> list[Path]:
-    """Add the ignored fields and their objects to `values`. Return the objects that cannot stay."""
-    blocked = set()
+) -> bool:
+    """Add the ignored fields and their objects to `values`. Return whether they can all stay."""
     for path, (_, value) in paths.differences(None, source).items():
         if _is_within(path, ignored):
             for parent in paths.prefixes(path[:-1]):
                 if values.get(parent, OBJECT) not in (ABSENT, OBJECT):
-                    blocked.add(parent)
+                    return False
                 values[parent] = OBJECT
             values[path] = value
-    return sorted(blocked)
+        elif paths.is_array(value) and values.get(path, value) != value:
+            if any(one[: len(path)] == path for one in ignored):
+                return False
+    return True
 
 
 def choose(change: Change, candidates: Sequence[bytes]) -> bytes | None:

@@ -151,8 +151,8 @@ class Writer:
         found = self._find([one.change for one in sent], None)
         for tried, candidates in zip(sent, found, strict=True):
             now = tried.target if tried.target in candidates else choose(tried.change, candidates)
-            intended = paths.differences(tried.present, tried.target)
-            is_written = intended.keys().isdisjoint(paths.differences(tried.target, now))
+            intended = {paths.ROOT, *paths.differences(tried.present, tried.target)}
+            is_written = intended.isdisjoint(paths.differences(tried.target, now))
             yield tried if is_written else tried.refused(CHANGED if now else "deleted since")
 
     def _after_error(self, reversal: Reversal, error: Document) -> Reversal:

@@ -177,7 +177,7 @@ def keep(target: Path, directory: Path, described: Document) -> None:
     data = io.BytesIO()
     with tarfile.open(fileobj=data, mode="w", format=tarfile.PAX_FORMAT) as archive:
         for path in sorted(directory.rglob("*")):
-            if path.name == "psdb.lock":
+            if path.name in ("psdb.lock", "server.json"):
                 continue
             info = archive.gettarinfo(path, path.relative_to(directory).as_posix())
             info.uid = info.gid = 0

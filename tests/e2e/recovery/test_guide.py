@@ -42,6 +42,10 @@ def test_undo_a_mistake(tmp_path):
     name = good(*commands("Undo a mistake", DIR=tmp_path)[0]).splitlines()[1].split()[0]
     good(*commands("Undo a mistake", DIR=tmp_path, NAME=name)[1], "--yes")
     assert count(tmp_path) == 10
+    with psdb.open(tmp_path) as client:
+        client.shop.orders.insert_one({})
+    ranged = commands("Undo a mistake", DIR=tmp_path, TIME="2026-01-01")[2]
+    assert "1 document removed" in good(*ranged, "--yes")
 
 
 @pytest.mark.long

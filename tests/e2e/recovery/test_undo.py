@@ -298,6 +298,8 @@ def test_a_dropped_database_returns_beside_a_new_collection(site, db):
     assert "expireAfterSeconds" not in db.series.options()
     listed = sorted(db.list_collection_names())
     db["system.js"].delete_one({})
+    db.view.drop()
+    listed.remove("view")
     site.undone_but("deleted since", name)
     assert (sorted(db.list_collection_names()), stored(db["system.js"])) == (listed, [])
 

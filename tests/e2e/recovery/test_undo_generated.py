@@ -87,9 +87,10 @@ class Model:
             if after != self.documents[n]:
                 undone = {one for event in self.events[n] for one in event.reverses}
                 own = [one for one in self.events[n] if one.mistake is mistake]
-                pairs = [(one, path) for one in own for path in one.paths - ignored]
-                reverses = [pair for pair in pairs if pair not in undone]
-                self.events[n].append(Event(self.documents[n], after, reverses=reverses))
+                self.events[n].append(reversal := Event(self.documents[n], after))
+                kept = ignored - reversal.paths
+                pairs = [(one, path) for one in own for path in one.paths - kept]
+                reversal.reverses = [pair for pair in pairs if pair not in undone]
             self.documents[n] = after
 
     def predict(self, n, mistake, ignored):
@@ -117,7 +118,7 @@ class Model:
             if left and not cancel:
                 result[path] = first.before.get(path)
         if result.get(()) and not self.documents[n]:  # it returns with its ignored fields
-            deleted = next(one.before for one in reversed(events) if one.before)
+            deleted = next(one.before for one in reversed(own) if one.before)
             result |= {path: deleted.get(path) for path in ignored}
         return {path: one for path, one in result.items() if one} if result.get(()) else {}
 

@@ -5,9 +5,11 @@ from datetime import UTC, datetime, timedelta
 
 import gridfs
 import pytest
+from pymongo import UpdateOne
 from pymongo.errors import NotPrimaryError
 
 from psdb.recovery.undo import command, writer
+from psdb_base import undo_marks
 from support.backup_kit import psdb as tool
 from support.slices import long
 from support.undo_kit import deployed, moment, move_primary, spread, stored
@@ -95,6 +97,15 @@ def test_the_preview_names_the_field_to_ignore(site, db):
         "billing": {"plan": "basic", "lastPaid": 2},
         "updatedAt": 2,
     }
+
+
+@pytest.mark.long
+def test_an_ignored_field_stays_in_its_object_or_array(site, db):
+    db.o.insert_many([{"_id": 0}, {"_id": 1, "meta": 5}, {"_id": 2, "meta": [{"at": 0}]}])
+    values = {"by": 1, "at": 1}, {"at": 1}, [{"at": 1}]
+    db.o.bulk_write([UpdateOne({"_id": n}, {"$set": {"meta": values[n]}}) for n in range(3)])
+    site.undone_but("2 documents left alone (an ignored", site.last(db), "--ignoreField=meta.at")
+    assert [one["meta"] for one in db.o.find()] == [{"at": 1}, *values[1:]]
 
 
 @pytest.mark.long
@@ -214,6 +225,29 @@ def test_a_bucket_returns_under_names_that_gridfs_can_open(site, db):
     gridfs.GridFS(db).put(b"new")
     site.undone_but("fs_restored.files", name)
     assert gridfs.GridFS(db, "fs_restored").get(old).read() == b"old"
+
+
+@pytest.mark.long
+def test_a_server_that_knows_neither_marks_nor_digests(site, db, monkeypatch):
+    for name in ("COMMENT_FIELD", "EXPECTED_FIELD"):
+        monkeypatch.setattr(undo_marks, name, "unknown")
+    db.o.insert_many({"_id": n, "gone": 1, "v": 0} for n in range(2))
+    before = stored(db.o)
+    db.o.update_many({}, {"$inc": {"v": 1}, "$unset": {"gone": 1}})
+    site.undone(name := site.last(db))
+    assert stored(db.o) == before
+    db.o.update_one({"_id": 1}, {"$inc": {"v": 1}, "$unset": {"gone": 1}})
+    site.undone_but("2 documents left alone", name)
+    assert [one["v"] for one in db.o.find()] == [0, 1]
+
+
+@pytest.mark.long
+def test_repeated_single_writes_are_all_marked(site, db, monkeypatch):
+    db.o.insert_many({"_id": n} for n in range(20))
+    db.o.delete_many({})
+    monkeypatch.setattr(writer, "batches", lambda changes: ([one] for one in changes))
+    site.undone(name := site.last(db))
+    assert "20 documents already as before" in site.undone(name)
 
 
 def test_nothing_changes_unless_the_report_can_be_written(site, db, tmp_path):
