@@ -42,6 +42,7 @@ from psdb_store.log.segments import Position
 from psdb_store.options import StoreOptions
 from psdb_world.files import ownership
 from psdb_world.files.file_lock import lock_file
+from psdb_world.hybrid_clock import timestamp_to_int
 from psdb_world.ports import Disk, World
 from psdb_world.real import real_world
 
@@ -249,7 +250,8 @@ class Restore:
         manifest = manifests.read_manifest(self._world.disk, dbpath)
         entry_format = manifests.entry_format_of(manifest)
         backup_files.write_journal(self._world, dbpath, manifest, entry_format, ())
-        origin = restore_origin.Origin(manifests.position_of(manifest), backup_end)
+        times = timestamp_to_int(manifests.time_of(manifest)), self._world.clock.now_ms()
+        origin = restore_origin.Origin(manifests.position_of(manifest), backup_end, times)
         restore_origin.write(self._world.disk, dbpath, origin)
 
 

@@ -24,20 +24,22 @@ class Origin(NamedTuple):
 
     Attributes:
         backup_end: None if the restore has replayed later entries, which no backup has.
+        times: The cluster time and the wall time at which the log starts.
     """
 
     log_start: Position
     backup_end: Position | None
+    times: tuple[int, int]
 
 
 def write(disk: Disk, dbpath: str, origin: Origin) -> None:
     end = None if origin.backup_end is None else astuple(origin.backup_end)
-    line = metadata_line(_KIND, _FORMAT, {"logStart": astuple(origin.log_start), "backupEnd": end})
-    replace_file(disk, f"{dbpath}/{NAME}", line)
+    fields = {"logStart": astuple(origin.log_start), "backupEnd": end, "times": origin.times}
+    replace_file(disk, f"{dbpath}/{NAME}", metadata_line(_KIND, _FORMAT, fields))
 
 
 def read(disk: Disk, dbpath: str) -> Origin | None:
     if (fields := read_metadata_file(disk, f"{dbpath}/{NAME}", _KIND, _FORMAT)) is None:
         return None
-    end = fields["backupEnd"]
-    return Origin(Position(*fields["logStart"]), None if end is None else Position(*end))
+    end, (at, wall_ms) = fields["backupEnd"], fields["times"]
+    return Origin(Position(*fields["logStart"]), end and Position(*end), (at, wall_ms))

@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Final
 
 from msgspec import Struct
@@ -42,6 +42,7 @@ def is_staging(ns: str) -> bool:
     return ns.partition(".")[2].startswith(_STAGING)
 
 
+@cache
 def is_temporary(ns: str) -> bool:
     """Return whether a collection is being filled, and will then be renamed."""
     name = ns.partition(".")[2]

@@ -24,7 +24,7 @@ from psdb.recovery.times import cluster_text, wall_text
 from psdb.recovery.undo.entries import Entry, RawEffect
 from psdb.recovery.undo.names import name_of
 from psdb_base.documents.values import Document
-from psdb_base.encoding.extjson import from_json
+from psdb_base.encoding.extjson import EXACT, from_json
 from psdb_store.log import commands
 from psdb_store.log.history import entry_times
 from psdb_store.log.segments import WITH_COMMANDS, entry_format, is_catalog
@@ -149,7 +149,8 @@ def _fields_of(effect: RawEffect) -> frozenset[str]:
         return frozenset()
     if not effect.diff:
         return frozenset([_REPLACED])
-    return frozenset(_diff_paths(from_json(orjson.loads(bytes(effect.diff)))))
+    diff = orjson.loads(bytes(effect.diff))
+    return frozenset(_diff_paths(from_json(diff) if EXACT in diff else diff))
 
 
 def _diff_paths(diff: Document) -> Iterator[str]:

@@ -203,10 +203,11 @@ def _horizons(
     """Return a cluster time and a wall time for each trimmed log, from which it is complete."""
     found = {}
     for log in (one for one in logs if one.start != START):
-        found[log] = log.first_at, log.first_ms
+        origin = restore_origin_of(log)
+        found[log] = origin.times if origin else (log.first_at, log.first_ms)
         member = _continued_member(log, backup)
         if member is not None and member.journal.end.index <= log.start.index:
-            found[log] = member.last_times
+            found[log] = min(found[log], member.last_times)
     return found
 
 

@@ -48,7 +48,7 @@ def rebuildings(
     found = {one.ns: Rebuilding(client, lineage, one) for one in dropped}
     for ns, one in found.items():
         for own, other in _BUCKET_PARTS.items():
-            if ns.endswith(own):
+            if ns.partition(".")[2].endswith(own):
                 one.partner = found.get(ns.removesuffix(own) + other)
     return list(found.values())
 
@@ -99,15 +99,14 @@ class Rebuilding:
 
     @property
     def target(self) -> Target | None:
-        """The published collection, if its documents can be compared and completed."""
+        """The published collection, if its documents have an `_id` to compare them by."""
         if self._name == STORED_FUNCTIONS:  # no rename may have that target, so they are merged
             return Target(self.dropped.ns)
-        is_keyed = self._definition.has_change_events and not self._definition.is_capped
-        return (
-            targets.existing(self._client, self.returned_as)
-            if is_keyed and self.returned_as
-            else None
-        )
+        if not (self.returned_as and self._definition.has_change_events):
+            return None
+        if self._definition.is_capped and not is_staging(self.returned_as):
+            return Target(self.returned_as, is_capped=True)
+        return targets.existing(self._client, self.returned_as)
 
     def completion(self) -> Completion:
         """Return what the published collection lacks of its definition."""

@@ -57,6 +57,7 @@ class Target(Struct, frozen=True):
     lifetimes: tuple[Lifetime, ...] = ()
     has_unique_keys: bool = False
     is_staging: bool = False
+    is_capped: bool = False
     obstacle: str = ""
 
     @property
@@ -71,6 +72,8 @@ class Target(Struct, frozen=True):
         """Return a reversal, or its refusal if the collection would not keep the result."""
         if self.obstacle:
             return reversal.refused(self.obstacle)
+        if self.is_capped and reversal.writes:
+            return reversal.refused("a capped collection would lose its order")
         present, target = reversal.present, reversal.target
         if self.lifetimes and target and self._has_expired(target):
             if not (present and self._has_expired(present)):
