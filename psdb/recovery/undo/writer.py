@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from concurrent.futures import ThreadPoolExecutor
 from itertools import chain, groupby
 from operator import itemgetter
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from pymongo import MongoClient
 from pymongo.client_session import ClientSession
@@ -52,6 +52,20 @@ _WITH_OTHERS: Final = "its transaction cannot be reversed as a whole"
 
 type OnResults = Callable[[Sequence[Reversal]], None]
 """Receives the final reversals of some documents."""
+
+
+class _Request(NamedTuple):
+    """A write command, and the reversals of its statements."""
+
+    reversals: list[Reversal]
+    collection: str
+    verb: str
+    statements: list[bytes]
+    options: Document
+
+
+class _ChangedError(Exception):
+    """Aborts a transaction in which a statement has not found its document as it was read."""
 
 
 class Writer:
@@ -127,7 +141,8 @@ class Writer:
         for _ in range(_ATTEMPTS_MAX):
             changes: list[Change] = []
             done += [one for one in reversals if not one.writes]
-            for some, reply in self._send(self._grouped(reversals), None, condition):
+            for request in self._requests(self._grouped(reversals), condition):
+                some, reply = request.reversals, self._send(request, None)
                 errors = {row["index"]: row for row in reply.get("writeErrors", ())}
                 sent = [one for index, one in enumerate(some) if index not in errors]
                 done += sent if reply["n"] == len(sent) else self._verified(sent)
@@ -168,14 +183,50 @@ class Writer:
 
     def _undo_together(self, changes: list[Change]) -> list[Reversal]:
         """Reverse all changes in one transaction, or none."""
+        reversals = _all_or_none(list(self._read_all(changes, None)))
+        if not any(one.writes for one in reversals) or self._commit_unchanged(reversals):
+            return reversals
         try:
             return self._transact(changes, _all_or_none)
         except WriteError as error:
             if error.code in RETRYABLE_CODES:
                 raise
             reason = _REASONS.get(error.code) or error_summary(error)
-            reversals = self._read_all(changes, None)
             return [one.refused(reason) if one.writes else one for one in reversals]
+
+    def _commit_unchanged(self, reversals: list[Reversal]) -> bool:
+        """Commit conditional writes. Return False, with nothing changed, if any of them fails.
+
+        They are encoded beforehand, so that the transaction's time limit covers only the server.
+        """
+        writes, condition = self._grouped(reversals), self._whole_condition
+        requests = list(self._requests(writes, lambda _: condition, _changes_key))
+
+        def attempt(session: ClientSession) -> None:
+            for request in requests:
+                if self._send(request, session)["n"] != len(request.reversals):
+                    raise _ChangedError
+
+        try:
+            self._commit(attempt, len(reversals))
+        except _ChangedError:
+            return False
+        except OperationFailure as error:
+            if error.code in RETRYABLE_CODES:  # the commit may have succeeded
+                raise
+            return False
+        return True
+
+    def _commit[T](self, attempt: Callable[[ClientSession], T], documents: int) -> T:
+        try:
+            with self._client.start_session() as session:
+                return session.with_transaction(attempt, write_concern=WriteConcern("majority"))
+        except NetworkTimeout as error:  # how the driver ends its repetitions
+            raise ValueError(
+                f"a transaction of {documents:,} documents has not finished "
+                f"({error_summary(error)}); if it needs more time, raise the server parameter "
+                "transactionLifetimeLimitSeconds. Then repeat the command"
+            ) from error
 
     def _in_transaction(self, failed: list[Reversal]) -> list[Reversal]:
         """Retry some reversals together. If that fails too, they keep their obstacles."""
@@ -193,21 +244,15 @@ class Writer:
         def attempt(session: ClientSession) -> list[Reversal]:
             reversals = decide(list(self._read_all(changes, session)))
             writes = _step_by_step(reversals) if is_stepwise else self._grouped(reversals)
-            for _, reply in self._send(writes, session, lambda _: "none", is_batched=is_batched):
-                for row in reply.get("writeErrors", ()):
+            is_alone = _changes_key if is_batched else lambda _: True
+            for request in self._requests(writes, lambda _: "none", is_alone):
+                for row in self._send(request, session).get("writeErrors", ()):
                     raise WriteError(row["errmsg"], row["code"], row)
             return reversals
 
         while True:
             try:
-                with self._client.start_session() as session:
-                    return session.with_transaction(attempt, write_concern=WriteConcern("majority"))
-            except NetworkTimeout as error:  # how the driver ends its repetitions
-                raise ValueError(
-                    f"a transaction of {len(changes):,} documents has not finished "
-                    f"({error_summary(error)}); if it needs more time, raise the server parameter "
-                    "transactionLifetimeLimitSeconds. Then repeat the command"
-                ) from error
+                return self._commit(attempt, len(changes))
             except OperationFailure as error:
                 if error.code == Code.DUPLICATE_KEY and not is_stepwise:
                     is_stepwise = True
@@ -265,30 +310,27 @@ class Writer:
 
         return sorted((one for one in reversals if one.writes), key=key)
 
-    def _send(
+    def _requests(
         self,
         reversals: Iterable[Reversal],
-        session: ClientSession | None,
         condition: Callable[[Reversal], Condition],
-        *,
-        is_batched: bool = True,
-    ) -> Iterator[tuple[list[Reversal], Document]]:
-        """Write reversals in order. Yield those of each command, with its reply."""
+        is_alone: Callable[[Reversal], bool] = lambda _: False,
+    ) -> Iterator[_Request]:
+        """Yield the commands that write reversals in order.
 
-        def key(one: Reversal) -> tuple[tuple[str, str, bool], bool]:
-            # A router moves a document to another shard only for a command with one statement.
-            is_alone = session is not None and (not is_batched or _changes_key(one))
-            return self._command_of(one), is_alone
-
-        for ((name, verb, skips_validation), is_alone), run in groupby(reversals, key):
+        A router moves a document to another shard only if its statement `is_alone` in a command.
+        """
+        runs = groupby(reversals, lambda one: (*self._command_of(one), is_alone(one)))
+        for (name, verb, skips_validation, alone), run in runs:
+            options = write_options(self._mark, verb, skips_validation=skips_validation)
             rows = ((one, statement(one, self._version, condition(one))) for one in run)
-            for some in _limited(
-                rows, lambda row: len(row[1]), 1 if is_alone else _BATCH_DOCUMENTS
-            ):
-                options = write_options(self._mark, verb, skips_validation=skips_validation)
+            for some in _limited(rows, lambda row: len(row[1]), 1 if alone else _BATCH_DOCUMENTS):
                 statements = [row[1] for row in some]
-                reply = write(self._client, self._targets[name], verb, statements, options, session)
-                yield [row[0] for row in some], reply
+                yield _Request([row[0] for row in some], name, verb, statements, options)
+
+    def _send(self, request: _Request, session: ClientSession | None) -> Document:
+        _, name, verb, statements, options = request
+        return write(self._client, self._targets[name], verb, statements, options, session)
 
 
 def write_options(mark: str, verb: str, *, skips_validation: bool) -> Document:
