@@ -27,6 +27,7 @@ HOMONYMS = {
     "change events": "psdb.sync.follower psdb_configsvr.foreign.copying",
     "verbs of log entries": """
         psdb.cli.tool_options psdb.recovery.catalog_log psdb_shardsvr.change_streams.events
+        psdb.recovery.undo.losses psdb.recovery.undo.selection
         psdb_shardsvr.commands.replay.catalog psdb_shardsvr.commands.replay.entries
         psdb_store.catalog_changes psdb_store.log.log_writer psdb_store.records.catalog
     """,

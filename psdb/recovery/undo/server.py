@@ -167,7 +167,9 @@ def _uri_of(own: dict[str, Document], directory: str) -> str:
 
 
 def _is_in_cluster(source: Source) -> bool:
-    return data_directory.is_in_cluster(asyncio.run(take_inventory(source.disk, source.path)))
+    # The source's own disk would also list the segments that were trimmed meanwhile.
+    inventory = asyncio.run(take_inventory(data_directory.DISK, source.path))
+    return data_directory.is_in_cluster(inventory)
 
 
 def _client(uri: str) -> MongoClient[Document]:
