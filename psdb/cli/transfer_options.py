@@ -137,7 +137,10 @@ def add_export_flags(parser: argparse.ArgumentParser) -> None:
 
 def add_import_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "file", nargs="?", metavar="FILE", help="input file, possibly compressed (default: stdin)"
+        "file",
+        nargs="?",
+        metavar="FILE",
+        help="input file, possibly compressed, or a directory of Parquet files (default: stdin)",
     )
     # `mongoimport URI FILE`
     parser.add_argument("second_file", nargs="?", help=argparse.SUPPRESS)
@@ -169,6 +172,13 @@ def add_import_flags(parser: argparse.ArgumentParser) -> None:
         "--basicTypes",
         action="store_true",
         help="infer no dates, nulls or decimals, and ignore the collection's types when inserting",
+    )
+    add(
+        "--omitColumn",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="do not import this column of a Parquet table; may be repeated",
     )
     _add_table_flags(parser)
     _add_write_flags(parser)

@@ -22,6 +22,7 @@ from bson.datetime_ms import DatetimeMS
 from pyarrow import parquet
 from pymongo import MongoClient
 
+from dataframes.libraries import written
 from e2e.docs.code_blocks import DEFAULT_PORT, blocks
 from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.parquet import writer
@@ -53,14 +54,8 @@ DOCUMENT = {
 NULLS = dict.fromkeys(DOCUMENT) | {"_id": ObjectId()}
 
 
-def written(table: Any, **settings: Any) -> bytes:
-    out = io.BytesIO()
-    parquet.write_table(table, out, **settings)
-    return out.getvalue()
-
-
 def test_types_survive_a_round_trip() -> None:
-    documents = [DOCUMENT, NULLS, {**DOCUMENT, "at": DatetimeMS(2**60)}]
+    documents = [DOCUMENT, NULLS, {**DOCUMENT, "at": DatetimeMS(2**50)}]
     assert same_bson(read(export(documents, format="parquet"), ""), documents)
     assert read(export([], format="parquet"), "") == []
 
@@ -81,8 +76,12 @@ def test_a_late_field_and_wider_numbers(monkeypatch: pytest.MonkeyPatch) -> None
     (1.5, Decimal128("1"), r"mixed types \(decimal, double\)"),
     (1.5, Int64(2**60 + 1), "a long that a double would round"),
     (None, Decimal128("NaN"), "has the decimal NaN"),
+    (Decimal128("123456"), Decimal128("0." + "3" * 34), r"'a.b' .* \$round with at most 32 places"),
+    (None, DatetimeMS(2**50), "'a.b' has a date beyond the range of pandas"),
+    ({"c": 1}, {"C": 1}, "'a.b.C' differs from another only in case"),
+    (None, {"": 1}, "has an empty name"),
 ])  # fmt: skip
-def test_a_field_of_mixed_types_is_named(first: Any, second: Any, message: str) -> None:
+def test_a_field_that_cannot_be_exported_is_named(first: Any, second: Any, message: str) -> None:
     with pytest.raises(TransferError, match=message):
         export([{"a": {"b": first}}] * 1500 + [{"a": {"b": second}}], format="parquet")
 
@@ -97,13 +96,6 @@ def test_other_programs_read_an_export(tmp_path: Path) -> None:
     ]
     for frame in (pandas.read_parquet(path), polars.read_parquet(path)):
         assert (frame["price"][0], frame["at"][0]) == (Decimal("19.90"), MOMENT)
-
-
-def test_an_interval_is_refused(tmp_path: Path) -> None:
-    path = tmp_path / "in.parquet"
-    duckdb.sql(f"copy (select interval 3 day as delay) to '{path}'")
-    with pytest.raises(TransferError, match="the column 'delay' holds intervals"):
-        read(path.read_bytes())
 
 
 def test_a_file_from_duckdb(tmp_path: Path) -> None:
@@ -152,14 +144,13 @@ def test_what_bson_cannot_hold() -> None:
             read(data, "")
 
 
-def test_a_file_that_pandas_has_edited_is_merged(server: Server, tmp_path: Path) -> None:
+def test_a_file_that_pandas_has_edited_is_merged(server: Server, things, tmp_path: Path) -> None:
     path = str(tmp_path / "things.parquet")
-    with MongoClient(server.uri) as client:
-        client.tools.things.insert_one({"_id": ID, "x": 1.5})
-        assert psdb(server, "export", "-c", "things", "-o", path).returncode == 0
-        pandas.read_parquet(path).assign(x=2.5).to_parquet(path)
-        assert psdb(server, "import", path, "--mode", "merge").returncode == 0
-        assert list(client.tools.things.find()) == [{"_id": ID, "x": 2.5}]
+    things.insert_one({"_id": ID, "x": 1.5})
+    assert psdb(server, "export", "-c", "things", "-o", path).returncode == 0
+    pandas.read_parquet(path).assign(x=2.5).to_parquet(path)
+    assert psdb(server, "import", path, "--mode", "merge").returncode == 0
+    assert list(things.find()) == [{"_id": ID, "x": 2.5}]
 
 
 def test_the_guide(tmp_path: Path) -> None:

@@ -41,6 +41,7 @@ KEPT = {
     "atexit",  # weakref.finalize reads it
     "address_family",  # socketserver reads it
     "has_location",  # importlib reads it
+    "_escape_control_characters",  # XlsxWriter calls it
     # asyncio and ctypes call these.
     "_asyncio_future_blocking",
     "connection_lost",

@@ -19,11 +19,11 @@ from psdb.dashboard.data.queries import collection_of, new_name, query_of
 from psdb.dashboard.errors import BadRequestError, describe_failure
 from psdb.dashboard.sessions import Session
 from psdb.tools.transfer.errors import Problem, TransferError
-from psdb.tools.transfer.exporting.exporter import export_documents
+from psdb.tools.transfer.exporting.exporter import export_documents, with_origin
 from psdb.tools.transfer.importing.loader import LoadResult, load
+from psdb.tools.transfer.importing.matching import check_keys
 from psdb.tools.transfer.importing.reader import CheckedInput, read_input
 from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions, split_names
-from psdb.tools.transfer.raw_documents import collection_uuid
 from psdb_base.documents.values import Document
 
 UPLOAD_BYTES_MAX: Final = 256 * 2**20
@@ -69,8 +69,8 @@ def download(session: Session, request: Document, out: BinaryIO) -> None:
     query = query_of(session, request)
     # A projection may compute values, which a merge must not take for stored ones.
     is_stored = query.pipeline is None and all(one in (0, 1) for one in query.projection.values())
-    if options.format == "xlsx" and is_stored:
-        options = replace(options, uuid=collection_uuid(query.collection))
+    if options.format == "xlsx":
+        options = with_origin(options, query.collection, is_computed=not is_stored)
     export_documents(query.results(time_ms=_DOWNLOAD_MS), out, options)
 
 
@@ -84,6 +84,7 @@ def import_file(session: Session, request: Document, file: BinaryIO) -> Document
     if not exists:
         new_name(request, "collection")
     with _reading(file, read_options, collection, name) as checked:
+        check_keys(checked, write_options)  # a preview must not announce a merge that will stop
         reply = {
             "summary": checked.summary,
             "count": checked.count,

@@ -17,13 +17,13 @@ from psdb.cli.messages import print_error
 from psdb.cli.progress import Progress
 from psdb.tools.transfer.connection import open_collection
 from psdb.tools.transfer.errors import TransferError, UsageError
-from psdb.tools.transfer.exporting.exporter import export_documents, find_documents
+from psdb.tools.transfer.exporting.exporter import export_documents, find_documents, with_origin
 from psdb.tools.transfer.exporting.output_file import open_output, output_format
 from psdb.tools.transfer.extended_json.writer import to_json
 from psdb.tools.transfer.importing.loader import LoadResult, load
+from psdb.tools.transfer.importing.matching import check_keys
 from psdb.tools.transfer.importing.reader import CheckedInput, read_input
 from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions, split_names
-from psdb.tools.transfer.raw_documents import collection_uuid
 from psdb.tools.transfer.sources import collection_name
 from psdb_base.text_files import TextError, read_text_file
 
@@ -90,6 +90,7 @@ def _import(flags: argparse.Namespace) -> int:
             _report(flags, f"detected {checked.summary}")
             _report_warnings(flags, checked.warnings)
         if collection is None:
+            check_keys(checked, write_options)
             return _dry_run(flags, checked)
         result = LoadResult()
         try:
@@ -125,6 +126,7 @@ def _read_options(flags: argparse.Namespace, write_options: WriteOptions) -> Rea
         format=flags.type,
         fields=fields,
         column_types=dict(flags.columnType),
+        omitted_columns=tuple(flags.omitColumn),
         array_index_fields=flags.useArrayIndexFields,
         keep_cells=write_options.mode != "insert" and not flags.dry_run,
     )
@@ -166,7 +168,7 @@ def _dry_run(flags: argparse.Namespace, checked: CheckedInput) -> int:
         _report(flags, error)
     if not flags.quiet:
         unseen = ", and the collection was not read, whose types would come first"
-        _report(flags, f"dry run: nothing was written{unseen if checked.columns else ''}")
+        _report(flags, f"dry run: nothing was written{unseen if checked.column_types else ''}")
     return EXIT_FAILED if checked.errors else 0
 
 
@@ -203,8 +205,8 @@ def _export(flags: argparse.Namespace) -> int:
                 f"collection '{collection.full_name}' does not exist; check --db and --collection, "
                 "or add --allowEmpty"
             )
-        if options.format == "xlsx" and options.pipeline is None:
-            options = dataclasses.replace(options, uuid=collection_uuid(collection))
+        if options.format == "xlsx":
+            options = with_origin(options, collection, is_computed=options.pipeline is not None)
         quiet = flags.quiet or not flags.out
         is_partial = options.query or options.pipeline or options.skip or options.limit
         total = 0 if quiet or is_partial else collection.estimated_document_count()

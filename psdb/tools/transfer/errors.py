@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -31,6 +32,11 @@ def excerpt(value: object) -> str:
     """Quote a value for a message, shortened and on one line."""
     text = str(value)
     return repr(text if len(text) <= 40 else f"{text[:40]}...")
+
+
+def flag_text(flag: str, value: str) -> str:
+    """Return a flag with its value, as it must be typed in a shell."""
+    return f"{flag}{'=' if value.startswith('-') else ' '}{shlex.quote(value)}"
 
 
 def listing(names: Sequence[str], limit: int = 8, separator: str = ", ") -> str:

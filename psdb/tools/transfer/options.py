@@ -8,6 +8,7 @@ from typing import Final, Literal
 
 _TEXT: Final = ("CSV or TSV",)
 _TABLES: Final = (*_TEXT, "a workbook")
+_PARTITIONED: Final = (*_TABLES, "Parquet")
 _FILES: Final = (*_TEXT, "JSON", "a data file")
 _UNESCAPING: Final = "--unescapeFormulas or --noUnescapeFormulas"
 
@@ -28,7 +29,7 @@ class ReadOptions:
     """Accept mongo shell notation and Extended JSON v1."""
 
     delimiter: str | None = field(default=None, metadata={"--delimiter": _TEXT})
-    decimal: Literal[".", ","] | None = field(default=None, metadata={"--decimal": _TABLES})
+    decimal: Literal[".", ","] | None = field(default=None, metadata={"--decimal": _PARTITIONED})
     sheet: str | None = field(default=None, metadata={"--sheet": ["a workbook"]})
     skip_lines: int | None = field(default=None, metadata={"--skipLines": _TABLES})
     """The number of lines above the header, or above the data if `fields` is given."""
@@ -39,14 +40,14 @@ class ReadOptions:
     is_seed: bool = False
     """No flag can settle a doubt, so a doubtful column stays text. A heading may have a type."""
     column_types: Mapping[str, str] = field(
-        default_factory=dict, metadata={"--columnType": _TABLES}
+        default_factory=dict, metadata={"--columnType": _PARTITIONED}
     )
     """Types such as `string` or `date(2006-01-02)` by column name; `*` stands for all others."""
     parse_grace: Literal["autoCast", "skipField", "skipRow", "stop"] = "stop"
     basic_types: bool = False
     """Infer no dates, nulls or decimals, and use the collection's types only in a merge."""
     date_order: Literal["dmy", "mdy"] | None = field(
-        default=None, metadata={"--dateOrder": _TABLES}
+        default=None, metadata={"--dateOrder": _PARTITIONED}
     )
     totals: Literal["keep", "skip", "stop"] = field(default="stop", metadata={"--totals": _TABLES})
     ignore_blanks: bool = field(default=False, metadata={"--ignoreBlanks": _TABLES})
@@ -55,6 +56,9 @@ class ReadOptions:
     """Take each heading for the name of a top-level field, exactly as it is written."""
     unescape_formulas: bool | None = field(default=None, metadata={_UNESCAPING: _TEXT})
     """Reverses the export with the same `escape_formulas`."""
+    omitted_columns: Sequence[str] = field(default=(), metadata={"--omitColumn": ["Parquet"]})
+    drop: bool = False
+    """The input replaces the collection, whose types may be those of a mistaken import."""
     keep_cells: bool = False
     """Keep a table's cells, which the modes other than `insert` compare with stored values."""
 
@@ -101,6 +105,8 @@ class ExportOptions:
     """True escapes all that a spreadsheet evaluates, and None only what can call something."""
     uuid: str | None = None
     """The UUID of the collection, with which a workbook records its cells for a later merge."""
+    is_computed: bool = False
+    """The values may not be stored ones, so a workbook records only that it cannot be merged."""
 
 
 def split_names(text: str | None) -> tuple[str, ...]:

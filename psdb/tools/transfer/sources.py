@@ -22,22 +22,32 @@ from psdb_base import libraries
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.text_files import encoding_label
 
+_WINDOW_BYTES_MAX: Final = 2**31
+"""That of `zstd --long=31`."""
+_SKIPPABLE_FRAMES: Final = tuple(bytes([0x50 + n]) + b"\x2a\x4d\x18" for n in range(16))
+"""`pzstd` begins with one."""
+
 
 class _ZstandardReader(io.BufferedIOBase):
     """The library's own reader takes a truncated file for a complete one."""
 
     def __init__(self, file: BinaryIO) -> None:
-        self._file, self._frame = file, libraries.zstandard.ZstdDecompressor().decompressobj()
+        self._decompressor = libraries.zstandard.ZstdDecompressor(max_window_size=_WINDOW_BYTES_MAX)
+        self._file, self._frame = file, self._decompressor.decompressobj()
 
     def read(self, _size: int | None = -1) -> bytes:
         # 1 KiB expands to at most 32 MiB.
         while data := self._frame.unused_data or self._file.read(1024):
             if self._frame.eof:
-                self._frame = libraries.zstandard.ZstdDecompressor().decompressobj()
+                self._frame = self._decompressor.decompressobj()
             try:
                 if chunk := self._frame.decompress(data):
                     return chunk
             except libraries.zstandard.ZstdError as error:
+                if "too much memory" in str(error):
+                    raise TransferError(
+                        "the Zstandard data needs a window of more than 2 GiB; decompress it first"
+                    ) from error
                 raise OSError(str(error)) from error
         if not self._frame.eof:
             raise EOFError("it ends too early")
@@ -58,11 +68,11 @@ TEXT_FORMATS: Final = {
 }
 
 _CHUNK_BYTES: Final = 256 * 1024
-_COMPRESSIONS: Final[dict[str, tuple[bytes, Callable[[BinaryIO], Any]]]] = {
+_COMPRESSIONS: Final[dict[str, tuple[bytes | tuple[bytes, ...], Callable[[BinaryIO], Any]]]] = {
     "gzip": (b"\x1f\x8b", gzip.open),
     "bzip2": (b"BZh", bz2.open),
     "xz": (b"\xfd7zXZ\0", lzma.open),
-    "Zstandard": (b"\x28\xb5\x2f\xfd", _ZstandardReader),
+    "Zstandard": ((b"\x28\xb5\x2f\xfd", *_SKIPPABLE_FRAMES), _ZstandardReader),
 }
 _COMPRESSION_SUFFIXES: Final = (".bz2", ".gz", ".xz", ".zip", ".zst")
 _WORKBOOK_MEMBERS: Final = frozenset({"[Content_Types].xml", "mimetype"})

@@ -21,14 +21,11 @@ from e2e.cluster.up import Cluster
 from psdb.tools.transfer import spool
 from psdb.tools.transfer.cells.forms import format_cell, is_cell_of, worksheet_cell
 from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.importing.loader import LoadResult, load
-from psdb.tools.transfer.importing.reader import read_input
-from psdb.tools.transfer.options import ReadOptions, WriteOptions
-from psdb.tools.transfer.raw_documents import collection_uuid, encode_document
+from psdb.tools.transfer.raw_documents import collection_uuid
 from psdb_base.documents import order
 from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
-from psdb_base.encoding import bson_codec
 from support.export_kit import psdb
+from support.merge_kit import merge, store, stored
 from support.servers import Server
 from support.slices import examples
 from support.transfer_kit import export, same_bson, xls
@@ -39,6 +36,7 @@ DAY = DatetimeMS(datetime(2026, 1, 31, 12))
 
 LOOKALIKES = [
     *("", " ", " a ", "10115", "007", "1.10", "1,5", "a;b", "true", "null", "NA", "=1+1", "'=1"),
+    *("Due_x0020_x0031_", "_x0020\r"),
     *("-x", "[1]", f"ObjectId({ID})", str(ID), "2026-01-31T12:00:00.000Z", "a\r\nb", '"', "\t"),
 ]
 TEXT = st.sampled_from(LOOKALIKES) | st.text(st.characters(codec="utf-8"), max_size=6)
@@ -91,28 +89,6 @@ def things(server: Server) -> Iterator[Any]:
     with MongoClient(server.uri) as client:
         yield client.tools.things
         client.drop_database("tools")
-
-
-def store(things: Any, documents: list[dict[str, Any]]) -> None:
-    things.delete_many({})
-    things.insert_many(list(map(encode_document, documents)))
-
-
-def stored(things: Any) -> list[dict[str, Any]]:
-    return list(map(bson_codec.decode, bson_codec.split(b"".join(things.find_raw_batches()))))
-
-
-def merge(
-    things: Any, data: bytes | str, kind: str = "csv", read: Any = (), **write: Any
-) -> LoadResult:
-    stream = io.BytesIO(data.encode() if isinstance(data, str) else data)
-    result = LoadResult()
-    with read_input(
-        stream, ReadOptions(keep_cells=True, **dict(read)), collection=things, name=f"t.{kind}"
-    ) as checked:
-        load(things, checked, WriteOptions(**{"mode": "merge", **write}), result)
-    assert not result.errors
-    return result
 
 
 def edit(data: bytes, kind: str, row: int, column: str, value: Any) -> bytes:
@@ -322,7 +298,10 @@ def test_a_workbook_without_ids_is_merged_by_its_key(server, things, tmp_path) -
     assert [(one["sku"], one["n"]) for one in stored(things)] == [("a", 2), ("c", 9)]
 
 
-@pytest.mark.parametrize("flags", [[], ["--drop"], ["--mode", "upsert"]])
+@pytest.mark.parametrize(
+    "flags",
+    [[], ["--drop", "--columnType=zip=string", "--columnType=code=string"], ["--mode", "upsert"]],
+)
 def test_the_types_of_the_collection_come_first(server, things, flags) -> None:
     first = {"_id": 1, "at": DAY, "price": Decimal128("1.50"), "zip": "02134", "n": 1, "x": 0.5}
     store(things, [first | {"ok": True, "code": "a"}])
@@ -426,3 +405,39 @@ def test_a_validator_names_the_field_rule_and_value(server, things, validator, d
     things.database.create_collection("things", validator=validator)
     done = psdb(server, "import", "-c", "things", stdin=document)
     assert f"line 1: Document failed validation: {reason}\n" in done.stderr
+
+
+@pytest.mark.parametrize("kind", FORMATS)
+@pytest.mark.parametrize("mode", ["merge", "upsert", "delete"])
+def test_a_table_without_its_key_is_refused(things, kind, mode) -> None:
+    store(things, [{"_id": 1, "a": 1, "b": 2}])
+    data = export([{"a": 1, "b": 3}], format=kind)
+    for keys in (["_id"], ["a", "c"]):
+        with pytest.raises(TransferError, match=f"no column for the key '{keys[-1]}'"):
+            merge(things, data, kind, mode=mode, upsert_fields=keys)
+    assert stored(things) == [{"_id": 1, "a": 1, "b": 2}]
+
+
+@pytest.mark.parametrize(
+    "source", [["-c", "things", "--pipeline", "[{$match: {}}]"], ["-c", "view"]]
+)
+def test_a_computed_workbook_is_merged_only_with_overwrite(
+    server, things, tmp_path, source
+) -> None:
+    store(things, [{"_id": 1, "n": 1}, {"_id": 2, "n": 1}])
+    things.database.create_collection("view", viewOn="things", pipeline=[])
+    file = str(tmp_path / "things.xlsx")
+    assert psdb(server, "export", *source, "-o", file).returncode == 0
+    store(things, [{"_id": 1, "n": 2}])
+    done = psdb(server, "import", file, "--mode", "merge")
+    assert (done.returncode, stored(things)) == (1, [{"_id": 1, "n": 2}])
+    assert "or add --overwrite" in done.stderr
+    assert psdb(server, "import", file, "--mode", "merge", "--overwrite").returncode == 0
+    assert stored(things) == [{"_id": 1, "n": 1}, {"_id": 2, "n": 1}]
+
+
+def test_drop_keeps_strings_that_are_not_numbers_or_dates(server, things) -> None:
+    store(things, [{"_id": 1, "zip": "10115", "note": "x"}])
+    table = "_id,zip,note\n1,02134,true\n2,10115,5\n"
+    assert psdb(server, "import", "-c", "things", "--drop", stdin=table).returncode == 0
+    assert things.distinct("zip") == ["02134", "10115"]

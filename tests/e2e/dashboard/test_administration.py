@@ -113,8 +113,8 @@ def test_a_download_is_edited_and_merged(page: Page, db: Database[Any]) -> None:
     assert list(db.c.find()) == [stored | {"p": Decimal128("2.50")}]
     page.drop("c.csv", b"f,age\n=1+1,NA\n")
     page.choose("mode", "Replace matches (upsert)")
+    page.wait("dialog :text('the table has no column for the key')")  # it opens the options
     page.fill("upsertFields", "f")
-    page.click("dialog .options summary")
     page.choose("parseGrace", "Omit it (skipField)")
     page.declare({"age": "double"})
     page.confirm()

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple
 
-from psdb.tools.transfer.cells.dates import OPEN_ORDER, parse_date
+from psdb.tools.transfer.cells.dates import DOTTED, OPEN_ORDER, parse_date
 from psdb.tools.transfer.cells.kinds import ANY_NUMBER, NUMBERS, Kind, classify, normalize_number
-from psdb.tools.transfer.errors import Problem, excerpt
+from psdb.tools.transfer.errors import Problem, excerpt, flag_text
 from psdb.tools.transfer.extended_json.values import is_rounded
 
 TOTAL: Final = r"(?:\w++ )?(?i:(?:sub)?total[es]?|sum|summe|gesamt\w*)\b.{0,30}$"
@@ -45,6 +44,11 @@ _TRAITS: Final[dict[Kind, dict[str, str]]] = dict.fromkeys(ANY_NUMBER, _SIGNS) |
         "boolean": r"(?:true|false)\Z",
         "json": r'(?:\[(?:[-\d"\[{tfn].*)?\]|\{(?:".*)?\})\Z',
     },
+    Kind.SHORT_DATE: {
+        **_PADDED,
+        "short, not dmy": r"\d+[./](?:1[3-9]|[2-9]\d)",
+        "short, not mdy": r"1[3-9]|[2-9]\d",
+    },
     Kind.TEXT_DATE: {
         "dotted": r"\d+\.\d+\.\d+$",
         "microseconds": r"[^:]*+:\d\d:\d\d[.,]\d{3}0*[1-9]",
@@ -63,7 +67,7 @@ class ColumnProfile:
     Attributes:
         traits: The first cell with each of `_TRAITS`. The other keys are "number as text",
             "rounded", "invalid date", "not dmy" and "not mdy" for a date that has only the other
-            order, and "either order" for one that the order changes.
+            order, the same after "dotted, ", and "either order" for one that the order changes.
         placeholders: The different cells that stand for no value.
         warnings: The doubts about the inferred type.
     """
@@ -114,7 +118,7 @@ class ColumnProfile:
             self.warnings.add(Problem(example.line, f"{subject} {message}"))
 
     def flag(self, type_name: str) -> str:
-        return f"add --columnType {shlex.quote(f'{self.name}={type_name}')}"
+        return "add " + flag_text("--columnType", f"{self.name}={type_name}")
 
     def count(self, kinds: Iterable[Kind]) -> int:
         return sum(self.counts[kind] for kind in kinds)
@@ -159,6 +163,8 @@ def _is_rounded(text: str, kind: Kind) -> bool:
 
 def _date_trait(text: str) -> str | None:
     day_first = _date(text, "dmy")
+    if DOTTED.match(text) and bool(day_first) != bool(_date(text, "mdy")):
+        return "dotted, not mdy" if day_first else "dotted, not dmy"
     if not OPEN_ORDER.match(text):
         return None if day_first else "invalid date"
     if not (month_first := _date(text, "mdy")):

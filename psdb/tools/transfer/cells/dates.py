@@ -25,10 +25,17 @@ _DATE: Final = re.compile(DATE)
 _PART: Final = re.compile(r"\w+")
 OPEN_ORDER: Final = re.compile(r"\s*\d\d?[-/]\d")
 """The start of a date in which either the day or the month may be first."""
+DOTTED: Final = re.compile(r"\s*\d\d?\.\d")
+"""The start of a date that has the day first, unless `--dateOrder` says otherwise."""
+INFERRED_MDY: Final = "m/d/y"
+"""The order that a date such as 1/31/2024 settles. It does not apply to dotted dates."""
 
 
 def parse_date(cell: str, order: str | None = None) -> datetime:
-    """Raises ValueError. `order` is "dmy", "mdy" or unknown. A time without offset is in UTC."""
+    """Raises ValueError. A time without offset is in UTC.
+
+    `order` is "dmy", "mdy", `INFERRED_MDY`, or None if it is unknown.
+    """
     try:
         return datetime.fromisoformat(cell)
     except ValueError:
@@ -40,10 +47,16 @@ def parse_date(cell: str, order: str | None = None) -> datetime:
         day, month, year = _PART.findall(text)
         if len(day) == 4 and day.isdigit():
             day, year = year, day
-        elif day.isalpha() or (order == "mdy" and OPEN_ORDER.match(text)):
+        elif day.isalpha() or _has_month_first(text, order):
             day, month = month, day
         number = _MONTHS.split().index(month[:3].lower()) + 1 if month.isalpha() else month
         text = f"{year}-{number:0>2}-{day:0>2}"
     if noon and int(hour) <= 12:
         hour = str(int(hour) % 12 + 12 * (noon[0] in "Pp"))
     return datetime.fromisoformat(f"{text}T{hour:0>2}{rest}{offset}")
+
+
+def _has_month_first(text: str, order: str | None) -> bool:
+    if OPEN_ORDER.match(text):
+        return order in ("mdy", INFERRED_MDY)
+    return order == "mdy" and DOTTED.match(text) is not None

@@ -12,6 +12,7 @@ from bson import Decimal128, Int64
 
 from psdb.tools.transfer.cells import forms
 from psdb.tools.transfer.cells.dates import parse_date
+from psdb.tools.transfer.cells.stored_types import read_as
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.extended_json.values import parse_value
 from psdb.tools.transfer.options import ReadOptions
@@ -70,6 +71,7 @@ _PARSERS: Final[dict[str, Callable[[str], Any]]] = {
     "int32()": lambda cell: forms.parse_integer(cell, 32),
     "int64()": lambda cell: Int64(forms.parse_integer(cell, 64)),
     "json()": parse_value,
+    "number()": lambda cell: read_as(cell, 0, None, None),
     "objectId()": forms.parse_object_id,
     "string()": str,
     "uuid()": forms.parse_uuid,
@@ -103,7 +105,7 @@ def declared_type(text: str) -> ColumnType:
     if f"{name}({argument})" not in _PARSERS:
         raise TransferError(
             f"unknown column type {excerpt(text)}; use auto, binary(base32|base64|hex), boolean, "
-            "date(LAYOUT), decimal, double, int32, int64, json, objectId, string or uuid"
+            "date(LAYOUT), decimal, double, int32, int64, json, number, objectId, string or uuid"
         )
     return ColumnType(name, _PARSERS[f"{name}({argument})"])
 

@@ -28,9 +28,9 @@ NUMBER_TYPES: Final = frozenset({Decimal128, float, int, Int64})
 OBJECT_ID: Final = r"""ObjectId\(["']?[0-9a-fA-F]{24}["']?\)"""
 
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- its text gets a Z
-_DATES: Final = range(-62_135_596_800_000, 253_402_300_800_000)
+PYTHON_DATES: Final = range(-62_135_596_800_000, 253_402_300_800_000)
 """The years 1 to 9999, in milliseconds since the epoch."""
-_WORKSHEET_DATES: Final = range(-2_203_891_200_000, _DATES.stop)
+_WORKSHEET_DATES: Final = range(-2_203_891_200_000, PYTHON_DATES.stop)
 """From March 1, 1900. Spreadsheets disagree about earlier dates or cannot show them."""
 _WORKSHEET_DIGITS: Final = 15
 _NOT_FINITE: Final = {"nan": "NaN", "inf": "+Inf", "-inf": "-Inf"}
@@ -116,7 +116,7 @@ class _Form(NamedTuple):
 
 
 def _format_date(value: DatetimeMS) -> str:
-    if int(value) not in _DATES:
+    if int(value) not in PYTHON_DATES:
         return to_json(value)
     return (_EPOCH + timedelta(0, 0, 0, int(value))).isoformat("T", "milliseconds") + "Z"
 

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 
-from psdb.tools.transfer.cells.column_profile import DATE_COLUMN, ColumnProfile
-from psdb.tools.transfer.cells.dates import parse_date
-from psdb.tools.transfer.cells.declared_types import ColumnType
+from psdb.tools.transfer.cells.column_profile import DATE_COLUMN, ColumnProfile, Example
+from psdb.tools.transfer.cells.dates import INFERRED_MDY, parse_date
+from psdb.tools.transfer.cells.declared_types import ColumnType, declared_type
 from psdb.tools.transfer.cells.forms import (
     NUMBER_TYPES,
+    PARSE_ERRORS,
     cell_text,
     parse_object_id,
     unescape_formula,
@@ -66,8 +68,36 @@ class TypeInference:
         """`like` is a value of the type that the field has in the collection, or `MISSING`."""
         if declared:
             return self._declared_type(profile, declared)
-        if like is not MISSING:
-            return self._stored_type(profile, like)
+        if like is MISSING:
+            decided = self._inferred_type(profile)
+        else:
+            if type(like) is str and self._options.drop:
+                self._check_replaced_text(profile)
+            decided = self._stored_type(profile, like)
+        # A merge reads a cell as a date if its own document has one.
+        return decided._replace(date_order=self._options.date_order or decided.date_order)
+
+    def _check_replaced_text(self, profile: ColumnProfile) -> None:
+        """The stored strings may be codes, or the result of the import that this one corrects."""
+        try:
+            name = self._inferred_type(profile).name
+        except TransferError:  # only the order of a date or the separator of a number is in doubt
+            name = "date" if Kind.TEXT_DATE in profile.examples else "number"
+        profile.warnings.clear()
+        if name in ("date", "number"):
+            raise TransferError(
+                f"the column {excerpt(profile.name)} holds {name}s, but the collection that --drop "
+                f"replaces has strings there; for {name}s, {self._declaration(profile, name)}; "
+                f"for strings, {profile.flag('string')}"
+            )
+
+    def _declaration(self, profile: ColumnProfile, name: str) -> str:
+        """Return the advice that declares a type, with all else that the column then needs."""
+        is_open = "either order" in profile.traits and len(self._date_orders(profile)) > 1
+        needs_order = name == "date" and is_open
+        return profile.flag(name) + " --dateOrder dmy (or mdy)" * needs_order
+
+    def _inferred_type(self, profile: ColumnProfile) -> ColumnType:
         profile.warn("padded", "has leading or trailing spaces, which are kept")
         self._check_forms(profile)
         if profile.holds_codes():
@@ -98,19 +128,29 @@ class TypeInference:
         name, options = declared.name, self._options
         if name == "auto":
             return ColumnType(name, self.per_cell, self._stated_separator(profile))
-        is_number = name in ("decimal", "double", "int32", "int64")
+        is_number = name in ("decimal", "double", "int32", "int64", "number")
         decimal = self._stated_separator(profile) if is_number else None
+        if name == "number":
+            decimal = decimal or self._detect_separator(profile)
+        parse = declared.convert
+        if parse is parse_date:
+            # A cell in the wrong order is a mismatch, to which --parseGrace applies.
+            is_known = len(orders := self._date_orders(profile)) == 1
+            is_asked = len(orders) > 1 and options.parse_grace == "stop"
+            order = self._date_order(profile) if is_known or is_asked else options.date_order
+            parse = partial(parse_date, order=order)
 
         def convert(cell: Any) -> Any:
             if decimal and type(cell) is str and classify(cell) in NUMBERS[decimal]:
                 cell = normalize_number(cell, decimal)
             is_date = type(cell) is datetime and name == "date"
-            return cell if is_date else declared.convert(cell_text(cell))
+            return cell if is_date else parse(cell_text(cell))
 
         # With the other options, a blank cell has the effect that they specify.
         is_plain = options.parse_grace == "stop" and not options.columns_have_types
         is_nullable = (is_number or name == "date") and is_plain and not options.is_seed
-        nulls = self._nulls(profile, has_nan=name in ("decimal", "double")) if is_nullable else ()
+        has_nan = name in ("decimal", "double", "number")
+        nulls = self._nulls(profile, has_nan=has_nan) if is_nullable else ()
         return ColumnType(name, convert, decimal, nulls)
 
     def _nulls(self, profile: ColumnProfile, *, has_nan: bool = False) -> list[str]:
@@ -134,24 +174,39 @@ class TypeInference:
         kinds = profile.examples.keys() - {Kind.MISSING}
         if kinds != {Kind.TEXT_DATE} or self._options.basic_types:
             return None
-        profile.warn("invalid date", "is not a valid date, so the column stays text")
-        if "invalid date" in profile.traits or not (order := self._date_order(profile)):
+        if invalid := self._invalid_date(profile):
+            profile.warn(invalid, "is not a valid date, so the column stays text")
+        if invalid or not (order := self._date_order(profile)):
             return ColumnType("text", str)
         profile.warn("microseconds", "is cut to milliseconds, as BSON stores a date")
         return ColumnType("date", lambda c: parse_date(c, order), None, self._nulls(profile), order)
 
+    def _invalid_date(self, profile: ColumnProfile) -> Example | None:
+        traits = profile.traits
+        is_day_first = self._options.date_order != "mdy"
+        return traits.get("invalid date") or (
+            traits.get("dotted, not dmy") if is_day_first else None
+        )
+
+    def _date_orders(self, profile: ColumnProfile) -> list[str]:
+        """Return the orders of day and month that the options and all dates allow."""
+        given = self._options.date_order
+        if given == "mdy" and "dotted, not mdy" in profile.traits:
+            return []
+        allowed = [given] if given else ["dmy", "mdy"]
+        return [one for one in allowed if f"not {one}" not in profile.traits]
+
     def _date_order(self, profile: ColumnProfile, *, may_stay_text: bool = True) -> str | None:
         """Return the order of day and month, which one date such as 1/31/2024 settles."""
-        traits, given = profile.traits, self._options.date_order
-        allowed = [given] if given else ["dmy", "mdy"]
-        orders = [one for one in allowed if f"not {one}" not in traits]
+        traits, given, orders = profile.traits, self._options.date_order, self._date_orders(profile)
         if len(orders) == 1 or (orders and "either order" not in traits):
-            return orders[0]
+            return given or (INFERRED_MDY if orders[0] == "mdy" else "dmy")
         if orders:
             line, cell = traits["either order"]
             cause = "may have the day or the month first; add --dateOrder dmy or --dateOrder mdy"
         else:
-            line, cell = max(traits[f"not {one}"] for one in allowed)
+            names = [f"not {given}", f"dotted, not {given}"] if given else ["not dmy", "not mdy"]
+            line, cell = max(traits[name] for name in names if name in traits)
             cause = "has day and month in another order than "
             cause += f"{given or 'an earlier date'}; correct it, or {profile.flag('string')}"
         if self._options.is_seed and may_stay_text:
@@ -228,10 +283,17 @@ class TypeInference:
         first = profile.first(profile.examples)
         counts = {name: profile.trait_counts[name] for name in ("boolean", "json")}
         counts["objectId"] = profile.counts[Kind.HEX_ID]
-        counts["date"] = profile.counts[Kind.TEXT_DATE] * (self._delimiter is None)
+        if (
+            self._delimiter is None
+            and self._date_orders(profile)
+            and not self._invalid_date(profile)
+        ):
+            counts["date"] = profile.counts[Kind.TEXT_DATE]
         for name, count in counts.items():
             if count == profile.counts.total():
-                profile.warn(first, f"stays text; to convert it, {profile.flag(name)}")
+                profile.warn(
+                    first, f"stays text; to convert it, {self._declaration(profile, name)}"
+                )
         is_serial = len(profile.examples) == 1 and _SERIAL.fullmatch(str(first.cell))
         if is_serial and DATE_COLUMN.search(profile.name):
             profile.warn(first, "stays a number; if it is a date, format it as one")
@@ -246,8 +308,9 @@ class TypeInference:
         numbers, half = profile.count(ANY_NUMBER), profile.counts.total() / 2
         others = profile.examples.keys() - {Kind.TEXT_DATE, Kind.MISSING}
         if profile.counts[Kind.SHORT_DATE] > half:
-            remedy = f"for dates, {profile.flag('date(LAYOUT)')} with a layout such as 1/2/06"
-            profile.warn(profile.first([Kind.SHORT_DATE]), f"has no century; {remedy}")
+            example = profile.first([Kind.SHORT_DATE])
+            if flags := [profile.flag(one) for one in self._short_layouts(profile, example.cell)]:
+                profile.warn(example, f"has no century; for dates, {' or '.join(flags)}")
         elif profile.counts[Kind.TEXT_DATE] > half and others:
             profile.warn(profile.first(others), "is not a date, so the column stays text")
         elif profile.count(_TEXT) and (
@@ -259,6 +322,18 @@ class TypeInference:
                 remedy = f"correct it, or convert each cell separately: {profile.flag('auto')}"
             cause = "is not a number, so the column stays text"
             profile.warn(profile.first(_TEXT), f"{cause}; {remedy}")
+
+    def _short_layouts(self, profile: ColumnProfile, cell: str) -> Iterator[str]:
+        """Yield the types that read a date such as 31.01.24, and do not contradict its column."""
+        mark = "." if "." in cell else "/"
+        days = {"dmy": f"2{mark}1{mark}06", "mdy": f"1{mark}2{mark}06", "": "2-Jan-06"}
+        clock = ["", " 15:04", " 15:04:05"][min(cell.count(":"), 2)]
+        for order, day in days.items():
+            is_allowed = not order or self._options.date_order in (None, order)
+            if is_allowed and f"short, not {order}" not in profile.traits:
+                with suppress(*PARSE_ERRORS):
+                    declared_type(text := f"date({day}{clock})").convert(cell)
+                    yield text
 
     def _worksheet_type(self, profile: ColumnProfile) -> ColumnType:
         counts = {

@@ -47,7 +47,7 @@ class Kind(enum.StrEnum):
     MISSING = rf"(?i:n/?a|nan|n\.a\.|null|none|[-–—?.]|--|\\N)|NaT|<NA>|{_ERROR}"
     """A placeholder such as `n/a` or `#DIV/0!`. Among numbers, `NaN` is a value."""
     TEXT_DATE = dates.DATE
-    SHORT_DATE = r"\d\d?(?:/\d\d?/|-[A-Z][a-z]{2}-)\d\d(?: [\d:]+)?"
+    SHORT_DATE = r"\d\d?(?:/\d\d?/|\.\d\d?\.|-[A-Z][a-z]{2}-)\d\d(?: [\d:]+)?"
     """`1/31/24`, whose century is unknown."""
     FORMATTED = r"[-+\u2212($€£¥ ]*\d[\d,.\s]*(?:[-)%$€£¥]|(?<=\s)[A-Za-z]{1,3})?"
     """`$5`, `12 %`, `3 kg` or `(3.5)`: text that is probably meant as a number."""

@@ -33,7 +33,7 @@ def typical_value(values: Iterable[Any]) -> Any:
     return next(iter(by_type.values())) if len(by_type) == 1 else MISSING
 
 
-def read_as(cell: Any, like: Any, decimal: str | None, date_order: str) -> Any:
+def read_as(cell: Any, like: Any, decimal: str | None, date_order: str | None) -> Any:
     """Return a cell as a value of the type of `like`. Raises one of `PARSE_ERRORS`."""
     text = cell_text(cell)
     if type(like) in NUMBER_TYPES:

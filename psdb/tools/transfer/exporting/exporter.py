@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain, takewhile
 from operator import itemgetter
 from threading import Thread
@@ -20,7 +20,7 @@ from psdb.tools.transfer.exporting.lost_types import LostTypes
 from psdb.tools.transfer.extended_json.values import parse_either
 from psdb.tools.transfer.extended_json.writer import write_json
 from psdb.tools.transfer.options import ExportOptions
-from psdb.tools.transfer.raw_documents import encode_document
+from psdb.tools.transfer.raw_documents import collection_uuid, encode_document
 from psdb.tools.transfer.spool import Spool, in_blocks
 from psdb.tools.transfer.tables.delimited_writer import write_delimited
 from psdb.tools.transfer.tables.field_paths import find_field
@@ -116,6 +116,14 @@ def _projection(fields: Sequence[str]) -> dict[str, int] | None:
     return dict.fromkeys(map(".".join, outermost), 1) or None
 
 
+def with_origin(
+    options: ExportOptions, collection: Collection[Any], *, is_computed: bool
+) -> ExportOptions:
+    """Add what a workbook records about the source of its cells. A view has no UUID."""
+    uuid = collection_uuid(collection)
+    return replace(options, uuid=uuid, is_computed=is_computed or uuid is None)
+
+
 def export_documents(
     documents: Iterable[bytes], out: BinaryIO, options: ExportOptions
 ) -> ExportResult:
@@ -162,7 +170,7 @@ def _write_table(
 
     if options.format == "xlsx":
         rows = (row for block in columns() for row in zip(*block, strict=True))
-        write_workbook(rows, out, has_header=options.header_line, uuid=options.uuid)
+        write_workbook(rows, out, options)
     else:
         result.warnings = write_delimited(columns(), out, options)
     result.warnings += lost_types.warnings()

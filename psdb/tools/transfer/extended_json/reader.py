@@ -9,6 +9,7 @@ from typing import Any, Final, TextIO
 from psdb.tools.notation import OldForms
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.extended_json.values import JsonSyntaxError, Losses, parse_document
+from psdb_base.limits import DOCUMENT_BYTES_MAX
 
 _CHUNK_CHARACTERS: Final = 256 * 1024
 _DOCUMENT_CHARACTERS_MAX: Final = 256 * 1024 * 1024
@@ -16,6 +17,13 @@ _DOCUMENT_CHARACTERS_MAX: Final = 256 * 1024 * 1024
 _SPACE: Final = r"[ \t\r\n\ufeff]*+"
 _SPACE_AND_COMMENTS: Final = rf"{_SPACE}(?:(?://.*\n|/\*(?s:.*?)\*/){_SPACE})*+"
 _LEGACY_SYNTAX: Final = re.compile(r"[\w$]+\s*[:(]|new |['/}\]]")
+_STRING: Final = r'"(?:[^"\\]++|\\.)*+"?'
+_NUMBER: Final = r"-?\d[-+.\deE]*+"
+_TOKENS: Final = re.compile(
+    rf"""(?:"(?:\$\w+|base64|subType|pattern|options|t|i)"\s*+:|\()\s*+(?:{_STRING}|{_NUMBER})?"""
+    rf"|({_STRING})|({_NUMBER})"
+)
+"""The arguments of a type, whose text may be longer than their BSON; a string; and a number."""
 
 
 class JsonReader:
@@ -89,7 +97,14 @@ class JsonReader:
                 # The buffer may end inside the document. The error is real if more text does not
                 # move it, except in a string, whose error is reported at its start.
                 offset = error.position - self._position
-                is_real = offset == failed_at and "unterminated" not in str(error)
+                is_open_string = "unterminated" in str(error)
+                is_real = offset == failed_at and not is_open_string
+                if self._is_too_large(len(self._buffer) if is_open_string else error.position):
+                    raise TransferError(
+                        f"document {self._count} is larger than 16 MB; if it only wraps a list of "
+                        "documents, extract that list, as with `jq -c '.FIELD[]'`",
+                        line,
+                    ) from None
                 if is_real or not self._read_more():
                     raise self._syntax_error(error) from error
                 failed_at = offset
@@ -101,6 +116,20 @@ class JsonReader:
             else:
                 self._advance(end)
                 return line, raw
+
+    def _is_too_large(self, end: int) -> bool:
+        """Return whether the valid start of a document already needs more BSON than the limit."""
+        if end - self._position < DOCUMENT_BYTES_MAX // 2:
+            return False
+        # A name or a string takes at least its length with the quotes, and an escape a byte.
+        size = -5 * self._buffer.count("\\", self._position, end)
+        for token in _TOKENS.finditer(self._buffer, self._position, end):
+            size += (
+                token.end() - token.start() if token.lastindex == 1 else 4 * bool(token.lastindex)
+            )
+            if size > DOCUMENT_BYTES_MAX:
+                return True
+        return False
 
     def _syntax_error(self, error: JsonSyntaxError) -> TransferError:
         first_line, position = self._line, error.position
@@ -115,7 +144,7 @@ class JsonReader:
             if not self._legacy and _LEGACY_SYNTAX.match(rest.lstrip(", \n")):
                 detail += "for mongo shell syntax, comments or trailing commas, add --legacy"
             else:
-                detail += "correct it, or give --type if the input is not JSON"
+                detail += "correct it, or give --type csv --headerline if the input is a table"
         self._advance(position)
         if self._line > first_line:  # a truncated line is noticed only on the next one
             detail += f" (the document starts on line {first_line})"

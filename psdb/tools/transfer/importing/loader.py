@@ -12,6 +12,7 @@ from pymongo.collection import Collection
 from pymongo.errors import BulkWriteError
 
 from psdb.tools.transfer.errors import Problem, TransferError
+from psdb.tools.transfer.importing.matching import check_keys
 from psdb.tools.transfer.importing.operations import Batch, TableMerge, document_batches
 from psdb.tools.transfer.importing.reader import CheckedInput
 from psdb.tools.transfer.importing.rejections import describe_rejection
@@ -64,6 +65,7 @@ def load(
             "the input contains no documents, so the collection was not dropped; check its source, "
             "or add --allowEmpty"
         )
+    check_keys(checked, options)
     merge = None if checked.cells is None else TableMerge(collection, checked, options)
     if options.drop:
         collection.drop()

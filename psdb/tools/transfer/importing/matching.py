@@ -18,11 +18,14 @@ from pymongo import ReadPreference
 from pymongo.collection import Collection
 
 from psdb.tools.transfer.cells.forms import cell_text, is_cell_of, readings
+from psdb.tools.transfer.cells.typed_values import Comparison, Shape, convert, unmarked
+from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.importing.reader import CheckedInput
 from psdb.tools.transfer.options import WriteOptions
 from psdb.tools.transfer.raw_documents import read_raw
 from psdb.tools.transfer.spool import in_blocks
-from psdb.tools.transfer.tables.field_paths import set_path, value_at
+from psdb.tools.transfer.tables.columns import Column
+from psdb.tools.transfer.tables.field_paths import FieldPath, set_path, value_at
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.encoding import bson_codec
@@ -36,7 +39,14 @@ _CANDIDATES_MAX: Final = 16
 """The number of documents that are compared with a row if its key is not unique."""
 _VALUE_BYTES: Final = 50
 """The assumed size of a value in `$in`, which bounds a query."""
+_UNCHECKED: Final = Comparison()
 _PLAIN_IDS: Final = (int, Int64, ObjectId, str)
+
+
+class NullStruct(NamedTuple):
+    """The cell of a typed column whose enclosing struct, at `path`, is null."""
+
+    path: FieldPath
 
 
 class TableRow(NamedTuple):
@@ -45,6 +55,40 @@ class TableRow(NamedTuple):
     line: int
     cells: list[Any]
     values: list[Any]
+
+    @classmethod
+    def of(cls, line: int, cells: Any, document: Document, columns: Sequence[Column]) -> TableRow:
+        """`cells` are those that the reader has kept, or None in a typed table."""
+        values = [value_at(document, column.path) for column in columns]
+        if cells is not None:
+            return cls(line, [MISSING if cell is None else cell for cell in cells], values)
+        cells = list(values)
+        for at, column in enumerate(columns):
+            for length in range(1, len(column.path)) if values[at] is MISSING else ():
+                if value_at(document, column.path[:length]) is None:
+                    cells[at] = NullStruct(column.path[:length])
+        return cls(line, cells, values)
+
+
+def check_keys(table: CheckedInput, options: WriteOptions) -> None:
+    """Stop if a table has no column for a key, because each of its rows would be taken for new."""
+    if options.mode == "insert" or options.drop or not (table.columns and table.count):
+        return
+    for key in options.upsert_fields:
+        if not _key_columns(table.columns, key):
+            remedy = "" if options.mode == "delete" else ", or add the rows with --mode insert"
+            raise TransferError(
+                f"the table has no column for the key {excerpt(key)}; name the columns that "
+                f"identify a document with --upsertFields{remedy}"
+            )
+
+
+def _key_columns(columns: Sequence[Column], key: str) -> list[int]:
+    return [
+        index
+        for index, column in enumerate(columns)
+        if column.name == key or (column.name.startswith(f"{key}.") and column.path[1:])
+    ]
 
 
 class Matcher:
@@ -64,20 +108,14 @@ class Matcher:
         self._collection = collection.with_options(read_preference=ReadPreference.PRIMARY)
         self._columns = columns
         self._keys = list(keys)
-        self.key_columns = {
-            key: [
-                index
-                for index, column in enumerate(columns)
-                if column.name == key or (column.name.startswith(f"{key}.") and column.path[1:])
-            ]
-            for key in {"_id", *keys}
-        }
+        self.key_columns = {key: _key_columns(columns, key) for key in {"_id", *keys}}
         self.key_indexes = [index for key in keys for index in self.key_columns[key]]
         self._blank_ids: dict[bytes, int] = {}
 
     def is_claimed(self, row: TableRow, stored: Document) -> bool:
         """Only the first row with a blank `_id` is the document whose `_id` is null or empty."""
-        if self._keys != ["_id"] or {row.cells[at] for at in self.key_indexes} - {"", MISSING}:
+        cells = (row.cells[at] for at in self.key_indexes)
+        if self._keys != ["_id"] or not all(cell is MISSING or cell == "" for cell in cells):
             return False
         return self._blank_ids.setdefault(order.key(stored["_id"]), row.line) != row.line
 
@@ -133,7 +171,10 @@ class Matcher:
 
     def _readings(self, row: TableRow, key: str, *, reorder: bool = False) -> _Readings:
         indexes = self.key_columns[key]
-        if not indexes:
+        is_null_id = key == "_id" and all(
+            self._columns[at].shape and row.cells[at] is MISSING for at in indexes
+        )
+        if not indexes or is_null_id:
             values: Any = [None]
         elif self._columns[indexes[0]].name == key:
             values = self._cell_readings(row, indexes[0], [None] if key == "_id" else [])
@@ -143,9 +184,11 @@ class Matcher:
 
     def _cell_readings(self, row: TableRow, index: int, blanks: Any = (MISSING, None)) -> list[Any]:
         cell, value = row.cells[index], row.values[index]
+        column = self._columns[index]
+        if column.shape:
+            return self._value_readings(value, column.shape, blanks)
         if cell is MISSING or cell == "":
             return [*blanks, ""]
-        column = self._columns[index]
         # A placeholder such as `NA` is read as null, but must not match the documents with no key.
         values = [] if cell in column.type.nulls and value is None else [value]
         if not column.has_declared_type:
@@ -153,6 +196,16 @@ class Matcher:
         if not column.declared and (text := cell_text(cell)).isdigit():
             values += map(text.zfill, self._code_widths)
         return list({order.key(one): one for one in reversed(values)}.values())[::-1]
+
+    def _value_readings(self, value: Any, shape: Shape, blanks: Any) -> list[Any]:
+        """A typed value has only the readings that the stored keys or a dropped mark suggest."""
+        if value is None or value is MISSING:
+            return list(blanks)
+        values = [value, _UNCHECKED.merged(value, MISSING, shape), *unmarked(value)]
+        values += (convert(value, like) for like in shape.examples)
+        if type(value) is not str and type(text := convert(value, "")) is str and text.isdigit():
+            values += map(text.zfill, self._code_widths)
+        return list({order.key(one): one for one in values if one is not None}.values())
 
     def _documents(
         self, row: TableRow, indexes: list[int], depth: int, *, reorder: bool
@@ -200,8 +253,11 @@ class Matcher:
         )
 
     def _is_unedited(self, row: TableRow, index: int, document: Document) -> bool:
-        cell = row.cells[index]
-        return cell is MISSING or is_cell_of(cell, self._columns[index].find(document)[1])
+        column, cell = self._columns[index], row.cells[index]
+        stored = column.find(document)[1]
+        if column.shape:
+            return _UNCHECKED.is_unedited(row.values[index], stored, column.shape)
+        return cell is MISSING or is_cell_of(cell, stored)
 
 
 def _by_sort_key(values: Iterable[Any]) -> _Readings:

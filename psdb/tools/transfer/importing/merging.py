@@ -4,20 +4,26 @@ A cell that equals the exported form of the stored value leaves that value alone
 read as the type of the stored value. If there is none, or that fails, the cell gets the value that
 a plain import gives it. A cell that is known to be damaged, that is not of the type on which the
 collection agrees, or whose field has changed since the export, raises TransferError.
+
+The cells of a typed table follow the same rules; `cells.typed_values` defines their exported forms.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from contextlib import suppress
 from decimal import Decimal
+from functools import partial
 from typing import Any, Final
 
 from psdb.tools.transfer.cells import forms, kinds
 from psdb.tools.transfer.cells.stored_types import read_as, shows_type
+from psdb.tools.transfer.cells.typed_values import Comparison, Shape, has_lost_digits, is_null
 from psdb.tools.transfer.errors import Problem, TransferError, excerpt
-from psdb.tools.transfer.importing.matching import TableRow
+from psdb.tools.transfer.importing.matching import NullStruct, TableRow
 from psdb.tools.transfer.importing.reader import CheckedInput
+from psdb.tools.transfer.options import WriteOptions
 from psdb.tools.transfer.tables.columns import Column
 from psdb.tools.transfer.tables.field_paths import FieldPath, dotted, set_path, value_at
 from psdb.tools.transfer.workbooks.export_record import ExportRecord, digest
@@ -28,14 +34,24 @@ from psdb_query.describe import type_name
 _SCIENTIFIC: Final = re.compile(r"\d(?:[.,](\d+))?E\+(?:1[1-9]|[2-9]\d)")
 """A spreadsheet shows a number of twelve digits or more in this form."""
 _DIGITS: Final = re.compile(r"\+?[0-9]+(?:\.[0-9]+)?")
+_KEEP_TYPE: Final = "add --parseGrace autoCast to store it as it is"
 _OVERWRITE: Final = "export again and repeat the edit, or add --overwrite to write every cell"
+
+
+class SkippedRowError(Exception):
+    """`--parseGrace skipRow` applies to a row of a typed table. Its document is unchanged."""
+
+
+class _SkippedCellError(Exception):
+    pass
 
 
 class Merger:
     """Edits documents in memory. `record` has no rows unless the table is an exported workbook."""
 
-    def __init__(self, checked: CheckedInput, record: ExportRecord) -> None:
+    def __init__(self, checked: CheckedInput, record: ExportRecord, options: WriteOptions) -> None:
         self._columns, self._options, self._record = checked.columns, checked.options, record
+        self._keys, self._is_whole = options.upsert_fields, options.mode == "upsert"
         self.warnings: dict[object, Problem] = {}
         """The first change of type in each column, and the doubts about inferred types in use."""
         self._paths: dict[str, FieldPath] = {}
@@ -56,6 +72,9 @@ class Merger:
 
     def apply(self, row: TableRow, document: Document, *, is_new: bool) -> list[FieldPath]:
         """Change a document to agree with a row, and return the paths that have changed."""
+        if self._columns[0].shape:
+            edits = list(self._typed_edits(row, document, is_new=is_new))
+            return [set_path(document, *edit, row.line, pad=True, force=True) for edit in edits]
         changed, cleared = [], []
         for index, (column, cell, value) in enumerate(zip(self._columns, *row[1:], strict=True)):
             path, stored = column.find(document)
@@ -77,6 +96,53 @@ class Merger:
                 changed.append(set_path(document, path, value, row.line, pad=True, force=True))
         return changed + [_remove(document, path) for path in reversed(cleared)]
 
+    def _typed_edits(
+        self, row: TableRow, document: Document, *, is_new: bool
+    ) -> Iterator[tuple[FieldPath, Any]]:
+        """Yield the path and the new value of each edited cell of a typed table."""
+        check = partial(self._check_value, row.line)
+        comparison = Comparison(is_whole=self._is_whole, check=check)
+        for column, cell in zip(self._columns, row.cells, strict=True):
+            (path, stored), value = column.find(document), cell
+            assert column.shape
+            if type(cell) is NullStruct:
+                path, stored, value = cell.path, value_at(document, cell.path), None
+            elif stored is MISSING:
+                path = self._paths.get(column.name, path)
+            if value is MISSING or (path == ("_id",) and (is_null(value) or value == "")):
+                continue
+            if is_null(value) and stored is MISSING and not is_new:
+                continue
+            if not (column.declared or self._options.drop):
+                try:
+                    value = comparison.merged(value, stored, column.shape)
+                except _SkippedCellError:
+                    continue
+            if stored is MISSING or not order.identical(value, stored):
+                yield path, value
+
+    def _check_value(self, line: int, shape: Shape, cell: Any, value: Any, stored: Any) -> None:
+        """Do for a value of a typed table what `_check` does for a cell."""
+        like = stored if shows_type(stored) else shape.like
+        is_damaged = has_lost_digits(cell, stored, like)
+        if not is_damaged and (value is None or not _changes_type(value, like)):
+            return
+        subject = f"{excerpt(forms.format_cell(cell))} in column {excerpt(shape.name)}"
+        if is_damaged:
+            remedy = f"give the column the stored type, {type_name(like)}, before you edit it"
+            raise TransferError(f"{subject} may have lost digits; {remedy}", line)
+        cause, grace = _type_mismatch(subject, like), self._options.parse_grace
+        if _changes_type(value, shape.like):
+            if any(f"{shape.name}.".startswith(f"{key}.") for key in self._keys):
+                raise TransferError(f"{cause}, so it matches no key; correct it", line)
+            if grace == "stop" and not self._options.basic_types:
+                raise TransferError(f"{cause}; correct it, or {_KEEP_TYPE}", line)
+            if grace in ("skipField", "skipRow"):
+                self.warnings.setdefault(shape.name, Problem(line, f"{cause}; {grace} applied"))
+                raise SkippedRowError if grace == "skipRow" else _SkippedCellError
+        message = f"{cause}, and becomes {type_name(value)}"
+        self.warnings.setdefault(shape.name, Problem(line, message))
+
     def _read(self, column: Column, cell: Any, inferred: Any, stored: Any) -> Any:
         if stored is not MISSING and forms.is_cell_of(cell, stored):
             return stored
@@ -91,7 +157,11 @@ class Merger:
         return inferred
 
     def _differs(self, cell: Any, old: str | None) -> bool:
-        return bool(old) and cell is not MISSING and digest(cell, self._record.uuid) != old
+        if not old or cell is MISSING:
+            return False
+        # In .ods, LibreOffice saves the booleans of an .xlsx file as 0 and 1.
+        cells = [cell, bool(cell)] if type(cell) is int and cell in (0, 1) else [cell]
+        return all(digest(one, self._record.uuid) != old for one in cells)
 
     def _may_write(self, row: TableRow, index: int, stored: Any) -> bool:
         """Return False for an unedited cell that differs because the database has changed."""
@@ -127,7 +197,7 @@ class Merger:
         if like is MISSING:
             self.warnings |= {one: one for one in column.profile.warnings}
         elif value is not None and (cell != "" or like is stored) and _changes_type(value, like):
-            cause = f"{subject} is not of the stored type, {type_name(like)}"
+            cause = _type_mismatch(subject, like)
             remedy = "correct it, or choose a type with --columnType"
             is_strict = self._options.parse_grace == "stop" and not self._options.basic_types
             if is_strict and _changes_type(value, column.like):
@@ -161,6 +231,10 @@ class Merger:
 
         is_unwanted((), document)
         return bool(removed)
+
+
+def _type_mismatch(subject: str, like: Any) -> str:
+    return f"{subject} is not of the stored type, {type_name(like)}"
 
 
 def _changes_type(value: Any, like: Any) -> bool:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from itertools import islice, takewhile
+from itertools import islice, repeat, takewhile
 from typing import Any
 
 from pymongo import DeleteOne, InsertOne, ReplaceOne, UpdateOne
@@ -13,15 +14,15 @@ from pymongo.collection import Collection
 
 from psdb.tools.transfer.errors import Problem, TransferError, excerpt
 from psdb.tools.transfer.importing.matching import Matcher, TableRow, key_value
-from psdb.tools.transfer.importing.merging import Merger
+from psdb.tools.transfer.importing.merging import Merger, SkippedRowError
 from psdb.tools.transfer.importing.reader import CheckedInput, size_error
 from psdb.tools.transfer.options import WriteOptions
 from psdb.tools.transfer.raw_documents import collection_uuid, encode_document, raw_document
 from psdb.tools.transfer.spool import in_blocks
 from psdb.tools.transfer.tables.field_paths import FieldPath, dotted, value_at
-from psdb.tools.transfer.workbooks.export_record import ExportRecord
+from psdb.tools.transfer.workbooks.export_record import UNKNOWN_UUID, ExportRecord
 from psdb_base.collection_definitions import write_options
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 
 
@@ -68,12 +69,10 @@ class TableMerge:
     ) -> None:
         self._checked, self._options = checked, options
         self._matcher = Matcher(collection, checked, options)
-        uuid, rows = checked.export_record or ("", [""])
-        if uuid and (options.overwrite or options.drop or uuid != collection_uuid(collection)):
-            uuid, rows = "", [""]
+        uuid, rows = _export_record(collection, checked, options)
         headings = [column.heading for column in checked.columns]
         keys = [self._matcher.key_columns["_id"], self._matcher.key_indexes]
-        self.merger = Merger(checked, ExportRecord(uuid, rows, headings, keys))
+        self.merger = Merger(checked, ExportRecord(uuid, rows, headings, keys), options)
         self._unchanged = 0
         """The number of rows before the first batch with a write, which need no second look."""
         if options.mode != "delete":
@@ -91,23 +90,25 @@ class TableMerge:
         checked, options = self._checked, self._options
         # The stored documents of a block are in memory, and may be far larger than its rows.
         stored_size = max(map(len, map(bson_codec.encode, checked.sample)), default=0) // 8
-        pairs = islice(zip(checked.spool, checked.cells or (), strict=True), start, None)
+        kept = (
+            checked.cells if checked.cells and checked.cells.count else repeat(None, checked.count)
+        )
+        pairs = islice(zip(checked.spool, kept, strict=True), start, None)
         for block in in_blocks(pairs, lambda pair: len(pair[0][1]) + stored_size):
             documents = bson_codec.decode_all([raw for (_, raw), _ in block])
             is_exact = checked.sample and not is_empty and options.mode != "delete"
             same = self._matcher.stored_bson(documents) if is_exact else ()
             rows = [
-                TableRow(
-                    line,
-                    [MISSING if cell is None else cell for cell in cells],
-                    [value_at(document, column.path) for column in checked.columns],
-                )
+                TableRow.of(line, cells, document, checked.columns)
                 for ((line, raw), cells), document in zip(block, documents, strict=True)
                 if raw not in same
             ]
             found = {} if is_empty else self._matcher.candidates(rows)
             deleted: set[int] = set()
-            writes = [(row.line, self._for_row(row, found, deleted)) for row in rows]
+            writes = []
+            for row in rows:
+                with suppress(SkippedRowError):
+                    writes.append((row.line, self._for_row(row, found, deleted)))
             unchanged = len(block) - sum(operation is not None for _, operation in writes)
             yield from _batches(writes, 0 if options.mode == "delete" else unchanged)
 
@@ -142,6 +143,23 @@ class TableMerge:
         document: Document = {}
         self.merger.apply(row, document, is_new=True)
         return _operation(row.line, bson_codec.encode(document), self._options, is_row=True)
+
+
+def _export_record(
+    collection: Collection[Any], checked: CheckedInput, options: WriteOptions
+) -> tuple[str, list[str]]:
+    """Return the UUID and the digests of a workbook, if they apply to this collection."""
+    uuid, rows = checked.export_record or ("", [""])
+    is_ignored = not uuid or options.overwrite or options.drop
+    if is_ignored or uuid not in (UNKNOWN_UUID, collection_uuid(collection)):
+        return "", [""]
+    if not any(rows) and options.mode != "delete":
+        raise TransferError(
+            "the workbook was exported from a pipeline or a view, or without a header, so its "
+            "edits cannot be told from later changes; export the collection itself, or add "
+            "--overwrite to write every cell"
+        )
+    return uuid, rows
 
 
 def _operation(line: int, raw: bytes, options: WriteOptions, *, is_row: bool = False) -> Any:

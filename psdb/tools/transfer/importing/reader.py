@@ -49,12 +49,12 @@ class CheckedInput:
         errors: The documents that are damaged or too large. The others can still be loaded.
         damaged_lines: Those of the errors whose documents are not in the spool.
         cells: The cells of a table's rows, if `ReadOptions.keep_cells` is set. The warnings about
-            inferred types are then left to the merge, which may not use those types.
+            inferred types are then left to the merge, which may not use those types. It is empty
+            for Parquet, whose cells are the values of the documents.
         sample: For a table, the first documents of the collection.
     """
 
     options: ReadOptions
-    _source: Source
     _collection: Collection[Any] | None
     _on_progress: Callable[[int, int], None]
     spool: Spool[tuple[int, bytes]]
@@ -74,7 +74,7 @@ class CheckedInput:
     @property
     def column_types(self) -> dict[str, str]:
         """The name of each column's type. The elements of an array are one column, `a[]`."""
-        return {one.profile.name: one.type.name for one in self.columns}
+        return {one.profile.name: one.type.name for one in self.columns if not one.shape}
 
     @property
     def summary(self) -> str:
@@ -83,7 +83,9 @@ class CheckedInput:
         for name, type_name in self.column_types.items():
             by_type.setdefault(type_name, []).append(name)
         phrases = [f"{type_name}: {listing(names)}" for type_name, names in by_type.items()]
-        if nested := {one.profile.name: 0 for one in self.columns if one.path[1:]}:
+        if nested := {
+            one.profile.name: 0 for one in self.columns if one.path[1:] and not one.shape
+        }:
             phrases.append(f"nested: {listing([*nested])} (--literalNames keeps the names)")
         if stored := {one.profile.name: 0 for one in self.columns if one.like is not MISSING}:
             phrases.append(f"types of the collection: {listing([*stored])}")
@@ -92,7 +94,20 @@ class CheckedInput:
     def preview(self, count: int) -> list[Document]:
         return [bson_codec.decode(raw) for _, raw in islice(self.spool, count)]
 
-    def read(self) -> None:
+    def read(self, path: Path | None, source: Source | None) -> None:
+        """Read an opened file, or else the directory at `path`."""
+        if source is None:
+            self._read_parquet(path, None)
+        else:
+            self._source = source
+            self._read_file(path)
+        if not self.columns:
+            self.cells = None
+        if not self.count:
+            self.warnings.append(Problem(None, "the input contains no documents"))
+        self.warnings.sort(key=lambda warning: (warning.line or 0, warning.message))
+
+    def _read_file(self, path: Path | None) -> None:
         file = self._source.file
         self._size = file.seek(0, io.SEEK_END)
         if self.options.format == "psdb":
@@ -105,21 +120,21 @@ class CheckedInput:
             self.options = replace(self.options, unescape_formulas=False)
             with open_workbook(file, self.options) as table:
                 self._read_table(table)
-        elif first_bytes(file).startswith(parquet.SIGNATURE):
-            self._check_options("Parquet")
-            self._read_sample()
-            rows = parquet.reader.read_parquet(file, self.sample, self.warnings)
-            self._append(self._with_progress(rows))
-            self.description = ["Parquet"]
+        elif parquet.is_parquet(file):
+            self._read_parquet(path, file)
         else:
             self._read_text()
-        if not self.columns:
-            self.cells = None
         if self._source.compression:
             self.description.insert(1, self._source.compression)
-        if not self.count:
-            self.warnings.append(Problem(None, "the input contains no documents"))
-        self.warnings.sort(key=lambda warning: (warning.line or 0, warning.message))
+
+    def _read_parquet(self, path: Path | None, file: BinaryIO | None) -> None:
+        self._check_options("Parquet")
+        self._read_sample()
+        options = replace(self.options, keep_cells=self.cells is not None)
+        reader = parquet.reader.ParquetReader(path, file, options, self.sample)
+        self._append(reader.rows(self._on_progress))
+        self.description, self.columns = reader.description(), reader.columns()
+        self.warnings += reader.warnings()
 
     def _read_text(self) -> None:
         file, options = self._source.file, self.options
@@ -137,7 +152,10 @@ class CheckedInput:
         # Any text is a valid table of one column, including the error output of another program.
         is_table = len(self.columns) > 1 and self.count
         if text_format is None and not is_table:
-            raise TransferError("the format of the input is not recognized; give it with --type")
+            raise TransferError(
+                "the format of the input is not recognized; give --type json, or --type csv "
+                "--headerline"
+            )
 
     def _format_of(self, start: str) -> str | None:
         """Return the format that the content, name or options indicate; None to try a table."""
@@ -251,10 +269,13 @@ def read_input(
         raise UsageError("incompatible options: --literalNames and --useArrayIndexFields")
     with Spool[tuple[int, bytes]]() as spool, Spool[Any]() as cells:
         with ExitStack() as stack:
-            opened = open_source(stack, source, name, size_limit)
+            path = source if isinstance(source, Path) else None
+            opened = (
+                None if path and path.is_dir() else open_source(stack, source, name, size_limit)
+            )
             kept = cells if options.keep_cells else None
-            checked = CheckedInput(options, opened, collection, on_progress, spool, kept)
-            checked.read()
+            checked = CheckedInput(options, collection, on_progress, spool, kept)
+            checked.read(path, opened)
         yield checked
 
 

@@ -1,4 +1,8 @@
-"""Writes documents as Parquet. The schema depends on all of them, so they are read twice."""
+"""Writes documents as Parquet. The schema depends on all of them, so they are read twice.
+
+Parquet allows more than pandas, Polars and DuckDB can read. An export stops at what any of them
+would refuse or rename.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +16,7 @@ from bson import Binary, Decimal128, Int64, ObjectId
 from bson.datetime_ms import DatetimeMS
 from pyarrow import parquet
 
+from psdb.tools.transfer.cells.forms import PYTHON_DATES
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.extended_json.writer import to_json
 from psdb.tools.transfer.parquet import TYPE_KEY
@@ -21,6 +26,12 @@ from psdb_query.describe import type_name
 
 _GROUP_BYTES: Final = 32 * 1024 * 1024
 _FIELDS_MAX: Final = 16_384
+_DECIMAL_DIGITS_MAX: Final = 38
+"""Polars reads no wider decimals, and DuckDB rounds them to doubles."""
+_LEVELS_MAX: Final = 90
+"""Arrow limits the depth of a schema, in which an array takes two levels."""
+_DATES: Final = range(-9_223_372_022_400_000, 9_223_372_036_854_775)
+"""DuckDB's timestamps, in milliseconds."""
 _KINDS: Final = {
     bool: "bool",
     bytes: "binData",
@@ -45,7 +56,7 @@ _ARROW_TYPES: Final = {
     "string": pa.string(),
     "uuid": pa.uuid(),
 }
-_REMEDY: Final = "convert it with --pipeline, omit it with --fields, or export to JSON"
+_REMEDY: Final = "omit it with --fields, or export to JSON"
 
 
 def write_parquet(documents: Iterable[bytes], out: BinaryIO) -> int:
@@ -75,23 +86,34 @@ def write_parquet(documents: Iterable[bytes], out: BinaryIO) -> int:
 class _Field:
     """The type of the values at one path. Numbers of several types get the widest."""
 
-    def __init__(self, path: str, all_paths: list[str]) -> None:
-        self._path, self._all_paths = path, all_paths
+    def __init__(self, path: str, all_paths: list[str], parents: tuple[str, ...] = ()) -> None:
+        """`parents` has the kinds of the enclosing values, beginning with the document."""
+        self._path, self._all_paths, self._parents = path, all_paths, parents
+        if len(parents) + parents.count("array") > _LEVELS_MAX:
+            raise self._error("is nested too deeply for Arrow")
         all_paths.append(path)
         if len(all_paths) > _FIELDS_MAX:
             raise self._error(f"is one of more than {_FIELDS_MAX:,} different fields")
         self._kinds: set[str] = set()
         self.children: dict[str, _Field] = {}
         """The fields of an object. The elements of an array have the name "element"."""
+        self._lowercase_names: set[str] = set()
         self._has_wide_integer = False
         self._whole_digits, self._scale = 1, 0
 
-    def _error(self, cause: str) -> TransferError:
-        return TransferError(f"the field {excerpt(self._path)} {cause}; {_REMEDY}")
+    def _error(self, cause: str, remedy: str = "convert it with --pipeline") -> TransferError:
+        return TransferError(f"the field {excerpt(self._path)} {cause}; {remedy}, {_REMEDY}")
 
     def _child(self, name: str, path: str) -> _Field:
         if name not in self.children:
-            self.children[name] = _Field(path, self._all_paths)
+            child = _Field(path, self._all_paths, (*self._parents, *self._kinds))
+            if not name or name.lower() in self._lowercase_names:
+                cause = "differs from another only in case" if name else "has an empty name"
+                raise child._error(
+                    f"{cause}, which DuckDB would change", "rename it with --pipeline"
+                )
+            self._lowercase_names.add(name.lower())
+            self.children[name] = child
         return self.children[name]
 
     def add(self, values: list[Any]) -> None:
@@ -106,6 +128,11 @@ class _Field:
                 self._child(name, path).add([value.get(name) for value in values])
         elif "array" in others:
             self._child("element", f"{self._path}[]").add([one for v in values for one in v])
+        elif "date" in others:
+            # In an embedded document, pandas makes a `datetime` of each date.
+            dates = PYTHON_DATES if "object" in self._parents[1:] else _DATES
+            if not all(int(value) in dates for value in values):
+                raise self._error("has a date beyond the range of pandas or DuckDB")
         elif others <= {"decimal", "double"}:
             self._add_numbers(values)
 
@@ -121,28 +148,36 @@ class _Field:
                 raise self._error(f"has the decimal {number}, which Parquet cannot hold")
             self._whole_digits = max(self._whole_digits, number.adjusted() + 1)
             self._scale = max(self._scale, -int(number.as_tuple().exponent))
+        if (digits := self._whole_digits + self._scale) > _DECIMAL_DIGITS_MAX:
+            cause = (
+                f"has decimals that span {digits} digits, and Polars reads {_DECIMAL_DIGITS_MAX}"
+            )
+            if (places := _DECIMAL_DIGITS_MAX - self._whole_digits) < 0:
+                raise self._error(cause)
+            raise self._error(cause, f"apply $round with at most {places} places in --pipeline")
 
     def _kind(self) -> str:
         """Parquet has no object without fields, so one is written as JSON."""
         widest = [one for one in ("decimal", "double", "long") if one in self._kinds]
         kind = next(iter([*widest, *self._kinds]), "null")
+        if kind == "uuid" and "array" in self._parents:  # pandas cannot read a list of UUIDs
+            return "uuid text"
         is_native = kind in _ARROW_TYPES or kind in ("decimal", "objectId") or self.children
         return kind if is_native else "json"
 
     def arrow_field(self, name: str) -> Any:
-        kind, digits = self._kind(), self._whole_digits + self._scale
+        kind = self._kind()
         fields = [child.arrow_field(name) for name, child in self.children.items()]
         if kind in ("array", "object"):
             return pa.field(name, pa.list_(*fields) if kind == "array" else pa.struct(fields))
         if kind in ("json", "objectId"):
             return pa.field(name, pa.string(), metadata={TYPE_KEY: kind})
+        if kind == "uuid text":
+            return pa.field(name, pa.string(), metadata={TYPE_KEY: "uuid"})
         if kind != "decimal":
             return pa.field(name, _ARROW_TYPES[kind])
-        if digits > 76:
-            raise self._error(f"has decimals that span {digits} digits, and Parquet has 76")
         # The full precision leaves room for arithmetic, and gives similar exports one schema.
-        decimal = pa.decimal128(38, self._scale) if digits <= 38 else pa.decimal256(76, self._scale)
-        return pa.field(name, decimal)
+        return pa.field(name, pa.decimal128(_DECIMAL_DIGITS_MAX, self._scale))
 
     def array(self, values: list[Any]) -> Any:
         kind, field = self._kind(), self.arrow_field("")
@@ -177,4 +212,5 @@ _CONVERTERS: Final[dict[str, Callable[[Any], Any]]] = {
     "json": lambda value: to_json(value, canonical=True),
     "objectId": str,
     "uuid": bytes,
+    "uuid text": lambda value: str(value.as_uuid()),
 }

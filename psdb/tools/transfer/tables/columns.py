@@ -9,6 +9,7 @@ from typing import Any
 from psdb.tools.transfer.cells.column_profile import ColumnProfile
 from psdb.tools.transfer.cells.declared_types import ColumnType, declared_type, split_heading
 from psdb.tools.transfer.cells.forms import unescape_formula
+from psdb.tools.transfer.cells.typed_values import Shape
 from psdb.tools.transfer.errors import TransferError, UsageError, excerpt
 from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.tables.field_paths import (
@@ -34,6 +35,7 @@ class Column:
         profile: Shared by the columns of one array, so that its elements get one type.
         is_literal: `--literalNames` applies.
         like: A value of the type that the field has in the collection, or `MISSING`.
+        shape: Set in a typed table, whose cells are BSON values.
     """
 
     position: int
@@ -46,6 +48,7 @@ class Column:
     is_literal: bool
     like: Any = MISSING
     type: ColumnType = ColumnType("text", str)  # noqa: RUF009 -- a tuple is immutable
+    shape: Shape | None = None
 
     @property
     def has_declared_type(self) -> bool:
@@ -110,9 +113,10 @@ def check_columns(columns: Sequence[Column], options: ReadOptions, line: int | N
     for column in columns:
         position = column.position + 1
         if positions.setdefault(column.name, position) != position:
+            flags = f"--skipLines {line} --fields" if line else "--fields"
             raise TransferError(
                 f"columns {positions[column.name]} and {position} have the same name, "
-                f"{excerpt(column.name)}; rename one, or name all columns with --fields",
+                f"{excerpt(column.name)}; rename one, or name all columns with {flags}",
                 line,
             )
     known = {"*", *positions, *(column.profile.name for column in columns)}

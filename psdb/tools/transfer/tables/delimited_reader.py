@@ -21,9 +21,15 @@ from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.text_files import encoding_label
 
 _LINE_CHARACTERS_MAX: Final = 4 * DOCUMENT_BYTES_MAX
+_CELL_CHARACTERS_MAX: Final = 2 * DOCUMENT_BYTES_MAX
+"""Binary data takes two characters for a byte."""
 _EXCEL_DIRECTIVE: Final = re.compile(r'"?sep=([^"\r\n])"?\s*', re.IGNORECASE)
 _SPACE_AFTER_QUOTE: Final = re.compile('("(?:[^"]++|"")*+") *')
 _OPEN_QUOTE: Final = "a quote that opens here never closes; close or remove it"
+_LONG_CELL: Final = (
+    "a cell is larger than a document (16 MB); if a quote that opens here never closes, close or "
+    "remove it"
+)
 _TEXT_AFTER_QUOTE: Final = (
     "text follows a closing quote; enclose the whole cell in quotes and double the quotes inside "
     "it, or check --delimiter"
@@ -32,7 +38,7 @@ _TEXT_AFTER_QUOTE: Final = (
 
 def open_delimited(file: BinaryIO, encoding: str, default: str, options: ReadOptions) -> Table:
     """Detect the dialect of a text table. `default` is the delimiter that its name suggests."""
-    csv.field_size_limit(_LINE_CHARACTERS_MAX)
+    csv.field_size_limit(_CELL_CHARACTERS_MAX)
     skip, delimiter = options.skip_lines or 0, options.delimiter
     start = islice(_lines(file, encoding, skip), SAMPLE_ROWS)
     sample = [*islice(start, 2), *next(in_blocks(start, len), ())]  # even if the lines are long
@@ -51,7 +57,7 @@ def _lines(file: BinaryIO, encoding: str, skip: int) -> Iterator[str]:
     with read_text(file, encoding) as text:
         for line in islice(iter(partial(text.readline, _LINE_CHARACTERS_MAX), ""), skip, None):
             if len(line) == _LINE_CHARACTERS_MAX:
-                raise TransferError("a line is far larger than a document (16 MB); check --type")
+                raise TransferError("a line is far larger than a document (16 MB); check the file")
             yield line
 
 
@@ -79,7 +85,9 @@ def _rows(lines: Iterator[str], skipped: int, delimiter: str, quote: str | None)
     while True:
         try:
             cells = next(reader, None)
-        except csv.Error:
+        except csv.Error as first:
+            if "field limit" in str(first):
+                raise TransferError(_LONG_CELL, number) from first
             # The csv module rejects spaces between a closing quote and the delimiter.
             try:
                 cells = next(parse([_SPACE_AFTER_QUOTE.sub(r"\1", "".join(record))]))

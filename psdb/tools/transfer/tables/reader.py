@@ -22,7 +22,7 @@ from psdb.tools.transfer.tables.columns import Column, check_columns, make_colum
 from psdb.tools.transfer.tables.field_paths import set_path
 from psdb.tools.transfer.tables.header import SAMPLE_ROWS, check_header, find_header
 from psdb.tools.transfer.tables.table import Row, Table, is_blank, row_size
-from psdb.tools.transfer.tables.totals import find_totals
+from psdb.tools.transfer.tables.totals import find_totals, is_unlabeled_total
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
@@ -46,6 +46,7 @@ class TableReader:
         self._header_line: int | None = None
         self._title_rows = 0
         self._totals: set[int] = set()
+        self._last_row: Row | None = None
         self._mismatches: dict[str, tuple[Problem, int]] = {}
         """The first cell of each column that is not of its type, and the number of such cells."""
         headings, rows = (options.fields, table.rows) if options.fields else self._read_header()
@@ -53,6 +54,7 @@ class TableReader:
         for block in in_blocks(rows, row_size):
             spool.append(block)
             self._profile(block)
+            self._last_row = block[-1]
         check_columns(self.columns, options, self._header_line)
         self.warnings += [
             Problem(self._header_line, text) for one in self.columns if (text := one.name_warning())
@@ -130,11 +132,16 @@ class TableReader:
     def _check_totals(self) -> None:
         has_label = any("total" in one.profile.traits for one in self.columns)
         decimal = "," if self._table.delimiter == ";" else "."
-        for line, label in find_totals(self._spool if has_label else (), self.columns, decimal):
+        labeled = find_totals(self._spool if has_label else (), self.columns, decimal)
+        totals = {line: f"the row {excerpt(label)}" for line, label in labeled}
+        others = (row for row in self._spool if row[0] not in totals)
+        if (last := self._last_row) and is_unlabeled_total(others, last, self.columns, decimal):
+            totals[last[0]] = "the last row"
+        for line, subject in totals.items():
             if self._options.totals == "stop":
                 raise TransferError(
-                    f"the row {excerpt(label)} holds the sums of other rows; delete it, or add "
-                    "--totals skip or --totals keep",
+                    f"{subject} holds the sums of other rows; delete it, or add --totals skip or "
+                    "--totals keep",
                     line,
                 )
             self._totals.add(line)

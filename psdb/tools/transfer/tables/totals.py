@@ -46,6 +46,42 @@ def find_totals(rows: Iterable[Row], columns: Sequence[Column], decimal: str) ->
         yield opening[0]
 
 
+def is_unlabeled_total(
+    rows: Iterable[Row], last: Row, columns: Sequence[Column], decimal: str
+) -> bool:
+    """Return whether the last row has only the sums of the others, and a blank for their label."""
+
+    def cells_of(row: Row) -> dict[int, Any]:
+        cells = (
+            (one.position, row[1][one.position]) for one in columns if one.position < len(row[1])
+        )
+        return {at: cell for at, cell in cells if not is_blank(cell)}
+
+    marks = {one.position: one.type.decimal or decimal for one in columns}
+    filled = cells_of(last)
+    totals: dict[int, Any] = {at: _amount(cell, marks[at]) for at, cell in filled.items()}
+    labels = {
+        one.position
+        for one in columns
+        if one.position not in filled and (one is columns[0] or one.type.name != "number")
+    }
+    has_id = any(one.path[0] == "_id" and one.position in filled for one in columns)
+    if has_id or not labels or None in totals.values():
+        return False
+    sums, previous, count = Counter[int](), {}, 0
+    for row in rows:
+        if row[0] != last[0]:
+            cells, count = cells_of(row), count + 1
+            labels &= cells.keys()
+            if not labels:  # a blank is ordinary in those columns
+                return False
+            previous = {at: n for at in totals if (n := _amount(cells.get(at), marks[at]))}
+            sums.update(previous)
+    # Without a label, a row number (1, 2, 3) is no evidence, even if there is no other.
+    totals = {at: n for at, n in totals.items() if n and n - previous.get(at, 0) not in (0, 1)}
+    return count > 1 and bool(totals) and _holds_sums(totals, sums, previous, count)
+
+
 def _amount(cell: Any, decimal: str) -> Decimal | None:
     """Return the number in a cell, which may have a unit, or parentheses for its sign."""
     if type(cell) is not str:

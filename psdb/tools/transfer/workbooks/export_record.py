@@ -3,6 +3,9 @@
 Without it, a merge cannot distinguish an edited cell from a field changed in the database. The
 sheet has a row of digests for each exported row, and the first also has the collection's UUID. It
 is a sheet because spreadsheets drop the parts of a file that they do not know.
+
+The results of a pipeline or a view have no digests, because they may not be stored values: a merge
+would ignore a computed column as unedited. Their sheet has only the UUID, which stops a merge.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from typing import Any, Final
 
 from psdb.tools.transfer.cells.forms import cell_text
 
+UNKNOWN_UUID: Final = "unknown"
 _CHARACTERS: Final = 8
 _CELL: Final = re.compile("." * _CHARACTERS)
 

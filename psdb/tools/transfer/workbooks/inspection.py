@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from itertools import product
-from typing import BinaryIO, Final
+from typing import IO, BinaryIO, Final
 from xml.etree import ElementTree
 from zipfile import ZipFile
 
@@ -23,12 +24,18 @@ _DECORATION: Final = re.compile(r"\[.*?\]|_.|;.*")
 """A color, a locale, padding, and the sections for other values than positive numbers."""
 _ZERO_PADDED: Final = re.compile(r'(\\0|"0+"|(?=0.))([-\\" 0#]*[0#])')
 _SHOWN_PADDED: Final = re.compile(r"0[- \d]*\d")
+_NEGATIVE_DURATION: Final = re.compile(r"-PT(\d+)H(\d+)M([\d.]+)S")
+_LITERAL: Final = re.compile(r'"[^"]*"|\\.|\[(?![hms]+\]).*?\]')
+_BUILT_IN: Final = dict.fromkeys(("18", "19", "20", "21", "45", "46", "47"), "h:mm")
+"""The formats of times that a file need not define."""
+_DAYS_0: Final = ((1899, 12, 30), (1904, 1, 1))
 
-type Notes = Iterator[tuple[int, int, str | datetime | None]]
+type Notes = Iterator[tuple[int, int, str | datetime | timedelta | None]]
 """The row and the column of a cell, which count from 1, and what the reader misses in it.
 
-That is the text of an error such as `#DIV/0!` or of a number with leading zeros; the date of a
-negative number, which the reader takes for a time; or None for a formula without a result.
+That is the text of an error such as `#DIV/0!` or of a number with leading zeros; the date or the
+duration of a negative number, which the reader takes for a time of day; or None for a formula
+without a result.
 """
 
 
@@ -47,6 +54,12 @@ def inspect_xls(file: BinaryIO, sheet: str) -> Notes:
             elif cell.ctype == xlrd.XL_CELL_NUMBER:
                 if text := _padded(cell.value, codes[cell.xf_index]):
                     yield row, column, text
+            elif cell.ctype == xlrd.XL_CELL_DATE and -690_000 < cell.value < 0:
+                yield (
+                    row,
+                    column,
+                    _negative(cell.value, codes[cell.xf_index], _DAYS_0[book.datemode]),
+                )
 
 
 def inspect_ods(file: BinaryIO, sheet: str) -> Notes:
@@ -63,32 +76,59 @@ def inspect_ods(file: BinaryIO, sheet: str) -> Notes:
                     yield from product(rows, columns, [text if text[:1] == "#" else "#VALUE!"])
                 elif given.get("value-type") == "float" and _SHOWN_PADDED.fullmatch(text):
                     yield from product(rows, columns, [text])
+                elif duration := _NEGATIVE_DURATION.fullmatch(given.get("time-value", "")):
+                    hours, minutes, seconds = map(float, duration.groups())
+                    elapsed = timedelta(hours=hours, minutes=minutes, seconds=seconds)
+                    yield from product(rows, columns, [-elapsed])
                 elif "formula" in given and not any("value" in name for name in given):
                     yield from product(rows, columns, [None])
             element.clear()
 
 
-def inspect_xlsx(file: BinaryIO, sheet: str) -> Notes:
-    archive = ZipFile(file)
-    members = {name.lower().replace("\\", "/"): name for name in archive.namelist()}
+class Package:
+    """The parts of an .xlsx file, which are found by their relationships."""
 
-    def find(part: str, path: str) -> list[dict[str, str]]:
-        content = archive.read(members[part]) if part in members else "<none/>"
-        return list(map(_attributes, ElementTree.fromstring(content).iterfind(path)))  # noqa: S314
+    def __init__(self, archive: ZipFile) -> None:
+        self._archive = archive
+        self._members = {name.lower().replace("\\", "/"): name for name in archive.namelist()}
+        self.workbook = self.related("", "Type", "officeDocument") or "xl/workbook.xml"
+
+    def open(self, part: str) -> IO[bytes]:
+        return self._archive.open(self._members[part])
+
+    def find(self, part: str, path: str) -> list[dict[str, str]]:
+        """Return the attributes of the matching elements. A missing part has none."""
+        if part not in self._members:
+            return []
+        return list(map(_attributes, ElementTree.parse(self.open(part)).iterfind(path)))  # noqa: S314
+
+    def related(self, part: str, attribute: str, value: str) -> str:
+        """Return the target of a relationship, by its `Id` or the last word of its `Type`."""
+        folder, name = posixpath.split(part)
+        for one in self.find(posixpath.join(folder, "_rels", f"{name}.rels"), "*"):
+            if one.get(attribute, "").rpartition("/")[2] == value:
+                target = one["Target"].lower()
+                path = posixpath.normpath(posixpath.join(folder, target)).lstrip("/")
+                return path if path in self._members else target  # relative to the root
+        return ""
+
+
+def inspect_xlsx(file: BinaryIO, sheet: str) -> Notes:
+    package = Package(ZipFile(file))
+    find, book = package.find, package.workbook
 
     def is_set(tag: str, name: str) -> bool:
-        return any(one.get(name) in ("1", "true") for one in find("xl/workbook.xml", tag))
+        return any(one.get(name) in ("1", "true") for one in find(book, tag))
 
-    ids = {one["name"]: one["id"] for one in find("xl/workbook.xml", ".//{*}sheet")}
-    targets = {one["Id"]: one["Target"] for one in find("xl/_rels/workbook.xml.rels", "*")}
-    member = members["xl/" + targets[ids[sheet]].lower().lstrip("/").removeprefix("xl/")]
-    codes = {one["numFmtId"]: one["formatCode"] for one in find("xl/styles.xml", "{*}numFmts/*")}
-    styles = [codes.get(one.get("numFmtId", "")) for one in find("xl/styles.xml", "{*}cellXfs/*")]
+    ids = {one["name"]: one["id"] for one in find(book, ".//{*}sheet")}
+    part = package.related(book, "Type", "styles") or "xl/styles.xml"
+    codes = _BUILT_IN | {one["numFmtId"]: one["formatCode"] for one in find(part, "{*}numFmts/*")}
+    styles = [codes.get(one.get("numFmtId", "")) for one in find(part, "{*}cellXfs/*")]
     layouts = {str(style): code for style, code in enumerate(styles) if code}
-    day_0 = (1904, 1, 1) if is_set("{*}workbookPr", "date1904") else (1899, 12, 30)
+    day_0 = _DAYS_0[is_set("{*}workbookPr", "date1904")]
     # A library that cannot calculate writes no result, or 0 and a request to recalculate.
     placeholders = ("", "0") if is_set("{*}calcPr", "fullCalcOnLoad") else ()
-    for row, column, cell in _xlsx_cells(archive, member):
+    for row, column, cell in _xlsx_cells(package.open(package.related(book, "Id", ids[sheet]))):
         parts = {child.tag.rpartition("}")[2]: child.text or "" for child in cell}
         kind, value = cell.get("t", "n"), parts.get("v", "")
         if "f" in parts and (value in placeholders or (not value and kind != "str")):
@@ -98,12 +138,19 @@ def inspect_xlsx(file: BinaryIO, sheet: str) -> Notes:
         elif kind == "n" and value and (number := float(value)) >= 0:
             if (code := layouts.get(cell.get("s", ""))) and (text := _padded(number, code)):
                 yield row, column, text
-        elif kind == "n" and value and "s" in cell.attrib and -690_000 < float(value) <= -1:
-            elapsed = timedelta(milliseconds=round(float(value) * 86_400_000))
-            yield row, column, datetime(*day_0, tzinfo=UTC) + elapsed
+        elif kind == "n" and value and "s" in cell.attrib and number > -690_000:
+            yield row, column, _negative(number, layouts.get(cell.get("s", ""), ""), day_0)
 
 
 INSPECTORS: Final = {"ODS": inspect_ods, "XLS": inspect_xls, "XLSX": inspect_xlsx}
+
+
+def _negative(days: float, code: str, day_0: tuple[int, int, int]) -> datetime | timedelta:
+    """Return what a negative number means if its format is that of a time or a date."""
+    elapsed = timedelta(milliseconds=round(days * 86_400_000))
+    letters = set(_LITERAL.sub("", code).lower())
+    is_time = letters & {"h", "s"} and not letters & {"d", "y"}
+    return elapsed if is_time else datetime(*day_0, tzinfo=UTC) + elapsed
 
 
 def _padded(number: float, code: str) -> str | None:
@@ -120,9 +167,9 @@ def _padded(number: float, code: str) -> str | None:
     return prefix + "".join(digits) + shown
 
 
-def _xlsx_cells(archive: ZipFile, member: str) -> Iterator[tuple[int, int, ElementTree.Element]]:
+def _xlsx_cells(sheet: IO[bytes]) -> Iterator[tuple[int, int, ElementTree.Element]]:
     row, position_of = 0, libraries.xlsxwriter.utility.xl_cell_to_rowcol
-    for _, element in ElementTree.iterparse(archive.open(member)):  # noqa: S314
+    for _, element in ElementTree.iterparse(sheet):  # noqa: S314
         if element.tag.rpartition("}")[2] == "row":
             row, column = int(element.get("r", row + 1)), 0
             for cell in element:

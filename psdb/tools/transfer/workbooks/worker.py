@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.options import ReadOptions
+from psdb.tools.transfer.sources import ARCHIVE_ERRORS
 from psdb.tools.transfer.spool import Spool, in_blocks
 from psdb.tools.transfer.tables.table import Row, is_blank, row_size
 from psdb.tools.transfer.workbooks import inspection
@@ -25,8 +26,8 @@ from psdb_base import libraries
 if TYPE_CHECKING:
     from python_calamine import CalamineSheet, CalamineWorkbook
 
-_FORMATS: Final = {"xl/workbook.xml": "XLSX", "content.xml": "ODS"}
-"""The zip-based formats, by the archive member that identifies them."""
+_ENCRYPTED_PACKAGE: Final = "EncryptedPackage".encode("utf-16-le")
+"""The stream that holds an encrypted .xlsx file, in the container of .xls."""
 
 
 def main(memory_bytes: str, options: str) -> None:
@@ -53,11 +54,11 @@ def _load(file: BinaryIO, options: ReadOptions) -> tuple[Any, Iterator[Row]]:
         workbook = libraries.python_calamine.CalamineWorkbook.from_filelike(file)
         record, sheet = _export_record(workbook), _choose_sheet(workbook, options.sheet)
         notes = list(inspection.INSPECTORS[kind](file, sheet.name))
-    except libraries.python_calamine.PasswordError as error:
-        raise TransferError("the workbook is encrypted; save it without a password") from error
     except MemoryError, TransferError:
         raise
     except Exception as error:
+        if isinstance(error, libraries.python_calamine.PasswordError) or _is_encrypted(file):
+            raise TransferError("the workbook is encrypted; save it without a password") from error
         raise TransferError(
             f"the workbook cannot be read ({error}); save it again as .xlsx or CSV"
         ) from error
@@ -82,12 +83,29 @@ def _load(file: BinaryIO, options: ReadOptions) -> tuple[Any, Iterator[Row]]:
 
 
 def _format_of(archive: zipfile.ZipFile) -> str:
-    kinds = [kind for member, kind in _FORMATS.items() if member in archive.namelist()]
-    if len(kinds) != 1:
-        raise TransferError(
-            "the file is not an .xlsx, .xls or .ods workbook; save it as one, or as CSV"
-        )
-    return kinds[0]
+    if "content.xml" in archive.namelist() or "encrypted-package" in archive.namelist():
+        return "ODS"
+    package = inspection.Package(archive)
+    if package.workbook.endswith(".xml") and package.find(package.workbook, "{*}sheets"):
+        return "XLSX"
+    raise TransferError(
+        "the file is not an .xlsx, .xls or .ods workbook; save it as one, or as CSV"
+    )
+
+
+def _is_encrypted(file: BinaryIO) -> bool:
+    """Given a stream, python-calamine reports only that it is in none of its formats."""
+    if zipfile.is_zipfile(file):
+        with suppress(KeyError, *ARCHIVE_ERRORS):
+            return b"encryption-data" in zipfile.ZipFile(file).read("META-INF/manifest.xml")
+        return False
+    file.seek(0)
+    content = file.read()
+    try:
+        libraries.xlrd.open_workbook(file_contents=content, logfile=sys.stderr, on_demand=True)
+    except Exception as error:  # noqa: BLE001 -- xlrd raises many types for a damaged file
+        return "encrypted" in str(error) or _ENCRYPTED_PACKAGE in content
+    return False
 
 
 def _export_record(workbook: CalamineWorkbook) -> tuple[str, list[str]] | None:
@@ -134,7 +152,8 @@ def _rows(sheet: CalamineSheet, notes: list[tuple[int, int, Any]]) -> Iterator[R
         row: list[Any] = list(cells)
         for index, cell in enumerate(cells) if number in lines else ():
             note = noted.get((number, first + index), cell)
-            row[index] = note if type(note) is not datetime or type(cell) is time else cell
+            is_number = type(note) in (datetime, timedelta) and type(cell) in (float, int)
+            row[index] = cell if is_number else note
         if not all(map(is_blank, row)):
             yield number, list(map(_cell_value, row))
 

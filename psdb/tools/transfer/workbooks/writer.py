@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tempfile
 from collections.abc import Iterable, Sequence
 from datetime import datetime
@@ -9,7 +10,8 @@ from typing import Any, BinaryIO, Final
 
 from psdb.tools.transfer.cells.forms import worksheet_cell
 from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.workbooks.export_record import digest
+from psdb.tools.transfer.options import ExportOptions
+from psdb.tools.transfer.workbooks.export_record import UNKNOWN_UUID, digest
 from psdb.tools.transfer.workbooks.inspection import RECORD_SHEET
 from psdb_base import libraries
 from psdb_base.documents.values import MISSING
@@ -17,22 +19,27 @@ from psdb_base.documents.values import MISSING
 ROWS_MAX: Final = 1_048_576
 COLUMNS_MAX: Final = 16_384
 _CELL_CHARACTERS_MAX: Final = 32_767
+_ESCAPED: Final = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]|_(?=x[0-9a-fA-F]{4})")
 
 
-def write_workbook(
-    rows: Iterable[Sequence[Any]], out: BinaryIO, *, has_header: bool, uuid: str | None
-) -> None:
+def write_workbook(rows: Iterable[Sequence[Any]], out: BinaryIO, options: ExportOptions) -> None:
     """Write one sheet. Raises TransferError rather than truncate what the format cannot hold.
 
-    With the collection's `uuid`, a hidden sheet records the cells; see `export_record`.
+    A hidden sheet records the origin of the cells; see `export_record`.
     """
+    has_header, has_record = options.header_line, options.uuid or options.is_computed
+    uuid = options.uuid if has_header and not options.is_computed else None
     with tempfile.TemporaryDirectory() as directory:
         settings = {"constant_memory": True, "tmpdir": directory, "use_zip64": True}
         workbook = libraries.xlsxwriter.Workbook(
             out, settings | {"default_date_format": "yyyy-mm-dd hh:mm:ss"}
         )
         sheet = workbook.add_worksheet()
-        record = workbook.add_worksheet(RECORD_SHEET) if uuid and has_header else None
+        sheet._escape_control_characters = _escape  # noqa: SLF001
+        record = workbook.add_worksheet(RECORD_SHEET) if has_record else None
+        if record is not None:
+            record.very_hidden()
+            record.write_string(0, 0, options.uuid or UNKNOWN_UUID)
         if has_header:
             sheet.freeze_panes(1, 0)
             sheet.set_row(0, None, workbook.add_format({"bold": True}))
@@ -50,20 +57,22 @@ def write_workbook(
                     _write_cell(sheet, row, column, cell)
             if record is not None and uuid:
                 _write_record(record, row, cells, uuid)
-        if record is not None:
-            record.very_hidden()
         try:
             workbook.close()
         except libraries.xlsxwriter.exceptions.FileCreateError as error:
             raise error.args[0] from None  # the OSError that XlsxWriter wrapped
 
 
+def _escape(value: object) -> str:
+    """XlsxWriter misses an underscore that ends one escape and begins another: `_x0020_x0031_`."""
+    return _ESCAPED.sub(lambda match: f"_x{ord(match[0]):04X}_", str(value))
+
+
 def _write_record(sheet: Any, row: int, cells: list[Any], uuid: str) -> None:
     digests = "".join(digest(cell, uuid) for cell in cells)
     starts = range(0, len(digests), _CELL_CHARACTERS_MAX)
-    texts = [uuid] * (row == 0) + [digests[at : at + _CELL_CHARACTERS_MAX] for at in starts]
-    for column, text in enumerate(texts):
-        sheet.write_string(row, column, text)
+    for column, start in enumerate(starts, 1 if row == 0 else 0):  # after the UUID
+        sheet.write_string(row, column, digests[start : start + _CELL_CHARACTERS_MAX])
 
 
 def _write_cell(sheet: Any, row: int, column: int, cell: Any) -> None:

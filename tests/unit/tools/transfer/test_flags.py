@@ -17,7 +17,7 @@ def test_the_flags_of_import() -> None:
     line = """import --type csv --encoding cp1252 --jsonArray --legacy --delimiter ; --decimal ,
         --sheet a --skipLines 1 --headerline --fields a --columnsHaveTypes --columnType a=string
         --parseGrace skipRow --basicTypes --dateOrder dmy --totals keep --ignoreBlanks
-        --useArrayIndexFields --literalNames --unescapeFormulas"""
+        --useArrayIndexFields --literalNames --unescapeFormulas --omitColumn a --drop"""
     flags = build_parser().parse_args(line.split())
     assert defaults(commands._read_options(flags, WriteOptions(mode="merge"))) == {"is_seed"}
 
@@ -26,4 +26,4 @@ def test_the_flags_of_export() -> None:
     line = """export -c a --type csv --fields a --query {} --sort {} --skip 1 --limit 1 --pretty
         --forceTableScan --jsonFormat canonical --jsonArray --noHeaderLine --escapeFormulas"""
     flags = build_parser().parse_args(line.split())
-    assert defaults(commands._export_options(flags)) == {"pipeline", "uuid"}
+    assert defaults(commands._export_options(flags)) == {"is_computed", "pipeline", "uuid"}

@@ -151,7 +151,7 @@ def test_malformed_or_ambiguous_input_is_rejected(case: str) -> None:
 
 def test_unnamed_text_must_look_like_a_table() -> None:
     for text in ("error: connection refused, retrying\n", "one\ntwo\n"):
-        with pytest.raises(TransferError, match=r"not recognized; give it with --type"):
+        with pytest.raises(TransferError, match=r"not recognized; give --type json"):
             read(text, "")
 
 
