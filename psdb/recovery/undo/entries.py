@@ -108,7 +108,7 @@ class Entry:
 
     def is_move(self, effect: RawEffect) -> bool:
         """Return whether an effect belongs to a migration or a resharding."""
-        return self.origin(effect) in _MOVES
+        return (effect.by or self._fields.by) in _MOVES
 
     def is_write(self, effect: RawEffect) -> bool:
         """Return whether a client or a TTL index has changed a document, and not just moved it."""

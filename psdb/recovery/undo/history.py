@@ -93,18 +93,18 @@ class History:
                 uuid = bytes.fromhex(ui := effect.ui)
                 collection = self._lineage.collection(uuid, effect.ns, entry.span.first)
                 part = self._lineage.part(entry.log, uuid, entry.index)
-            if collection not in self._identities or uuid in mistake.drops:
+                is_affected = collection in self._identities and uuid not in mistake.drops
+                wanted = self._wanted[part]
+            if not is_affected:
                 continue
-            is_move = entry.is_move(effect)
-            self.has_moves |= is_move and is_recent
-            if effect.rid not in self._wanted[part]:
-                # A migration can copy a document before the mistake, and commit after it.
-                if (
-                    not (is_recent or is_move)
-                    or effect.identity not in self._identities[collection]
-                ):
+            # A migration can copy a document before the mistake, and commit after it.
+            may_matter = is_recent or entry.is_move(effect)
+            if is_recent and entry.is_move(effect):
+                self.has_moves = True
+            if effect.rid not in wanted:
+                if not may_matter or effect.identity not in self._identities[collection]:
                     continue
-                self._wanted[part].add(effect.rid)
+                wanted.add(effect.rid)
             step = self._step(entry, position) if is_recent else None
             note = msgpack.encode((collection, effect.identity, step)) if step else _NO_STEP
             self._replay.add(self._numbers[part], effect, note)

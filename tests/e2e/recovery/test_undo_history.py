@@ -177,9 +177,8 @@ def test_a_range_does_not_pass_over_a_drop(site, db):
 @pytest.mark.long
 def test_a_later_write_is_followed_through_a_rebuilding_and_a_rename(site, db):
     other = site.new_database()
-    primary = site.client.config.databases.find_one()["primary"]
     for one in (db, other):
-        site.client.admin.command("enableSharding", one.name, primaryShard=primary)
+        site.client.admin.command("enableSharding", one.name, primaryShard="shard0")
     db.o.insert_many({"_id": n, "v": 0} for n in range(2))
     db.o.update_many({}, {"$set": {"v": 1}})
     name = site.last(db)
