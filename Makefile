@@ -206,6 +206,7 @@ LOCK = $(BIN)/uv pip compile --quiet --universal --python-version 3.14 --generat
 lock:
 	$(LOCK) pyproject.toml --extra dev --output-file requirements.lock
 	$(LOCK) pyproject.toml --constraint requirements-image.in --output-file requirements-image.lock
+	echo pyarrow | $(LOCK) - --output-file requirements-parquet.lock
 	$(LOCK) --group dataframes --constraint requirements.lock --output-file requirements-dataframes.lock
 
 platforms: install
