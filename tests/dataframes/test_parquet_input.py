@@ -72,6 +72,23 @@ def test_an_unnamed_index_that_holds_data_is_kept() -> None:
     assert read(data, "", omitted_columns=["__index_level_0__"]) == [{"x": 1}]
 
 
+@pytest.mark.parametrize(("frame", "values"), [
+    (FRAME.groupby("x").agg({"x": "count"}), list("abcd")),
+    (FRAME.iloc[[0, 1, 3]].groupby("_id").agg({"_id": "count"}), [1, 2, 4]),
+    (pandas.concat({2024: FRAME[:1], 2025: FRAME[:1]}), [2024, 2025]),
+])  # fmt: skip
+def test_an_index_that_is_neither_a_copy_nor_row_numbers(frame: Any, values: list[Any]) -> None:
+    imported = check(frame.to_parquet(), "")
+    assert [one["__index_level_0__"] for one in imported.documents] == values
+    assert imported.warnings[0].endswith("add --omitColumn __index_level_0__")
+
+
+def test_a_range_with_the_name_of_another_column() -> None:
+    frame = pandas.DataFrame({"year": [7, 9]}, pandas.RangeIndex(2024, 2026, name="year"))
+    with pytest.raises(TransferError, match="'year' has the name of a column with other values"):
+        read(frame.to_parquet(), "")
+
+
 def test_an_index_that_no_longer_fits(server, things, tmp_path) -> None:
     path = tmp_path / "t.parquet"
     parquet.write_table(pa.Table.from_pandas(FRAME.set_index("_id")).slice(3), path)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from datetime import datetime
 from decimal import Decimal
 from typing import Any
@@ -19,6 +20,7 @@ from e2e.cluster.up import Cluster
 from psdb.tools.transfer.errors import TransferError
 from support.export_kit import psdb
 from support.merge_kit import merge, store, stored
+from support.slices import size
 from support.transfer_kit import export, same_bson
 
 ID = ObjectId("65a000000000000000000001")
@@ -118,6 +120,17 @@ def test_parse_grace(things, grace, fields) -> None:
     store(things, [{"_id": 1, "a": 1, "b": 1}])
     result = merge_rows(things, [{"_id": 1, "a": 2, "b": "x"}], {"parse_grace": grace})
     assert (stored(things), len(result.warnings)) == ([{"_id": 1, **fields}], 1)
+
+
+@pytest.mark.parametrize("seed", range(size(2, 10)))
+def test_the_last_row_with_a_key_wins(things, seed) -> None:
+    """A row that equals the stored document must still undo the edit of an earlier batch."""
+    r = random.Random(seed)
+    store(things, [{"_id": n, "x": 0} for n in range(1200)])
+    rows = [{"_id": r.randrange(1300), "x": r.choice([0, 0, 1])} for _ in range(3000)]
+    merge_rows(things, rows)
+    wanted = dict.fromkeys(range(1200), 0) | {row["_id"]: row["x"] for row in rows}
+    assert {one["_id"]: one["x"] for one in stored(things)} == wanted
 
 
 def test_a_frame_with_its_keys_as_the_index(server, things, tmp_path) -> None:

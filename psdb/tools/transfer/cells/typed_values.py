@@ -14,16 +14,27 @@ from collections.abc import Callable
 from contextlib import suppress
 from decimal import Decimal
 from functools import cached_property
-from typing import Any
+from typing import Any, Final
 from uuid import UUID
 
 from bson import Binary, Decimal128, Int64, ObjectId
+from bson.datetime_ms import DatetimeMS
 
 from psdb.tools.transfer.cells.forms import NUMBER_TYPES, PARSE_ERRORS
 from psdb.tools.transfer.cells.stored_types import read_as, shows_type, typical_value
 from psdb.tools.transfer.extended_json.values import parse_value
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING
+
+_INTEGERS: Final = (int, Int64)
+_SCALARS: Final = frozenset({bool, DatetimeMS, float, int, Int64, ObjectId, str, type(None)})
+_MARKED: Final[dict[tuple[type, int], Any]] = {
+    (bytes, 12): ObjectId(bytes(12)),
+    (bytes, 16): Binary(bytes(16), 4),
+    (str, 24): ObjectId(bytes(12)),
+    (str, 36): Binary(bytes(16), 4),
+}
+"""A value of the type that bytes or a text of this length may stand for."""
 
 
 class Shape:
@@ -69,6 +80,16 @@ def is_null(value: Any) -> bool:
     return value is None or value is MISSING or (type(value) is float and math.isnan(value))
 
 
+def is_same_scalar(value: Any, stored: Any) -> bool:
+    """Recognize the most common unedited values, without the cost of a conversion."""
+    kind, target = type(value), type(stored)
+    if kind is target:
+        return kind in _SCALARS and bool(value == stored)
+    if target is ObjectId:
+        return kind is str and value == str(stored)
+    return target in _INTEGERS and (kind is Int64 or kind is float) and value == stored
+
+
 class Comparison:
     """Gives values the stored types, and keeps what has not been edited.
 
@@ -86,6 +107,8 @@ class Comparison:
         self._is_whole, self._check = is_whole, check
 
     def is_unedited(self, value: Any, stored: Any, shape: Shape) -> bool:
+        if is_same_scalar(value, stored):
+            return True
         if is_null(value) or is_null(stored):
             return is_null(value) and is_null(stored)
         if type(value) is type(stored) is dict:
@@ -179,7 +202,7 @@ def convert(value: Any, like: Any) -> Any:
 
 def has_lost_digits(value: Any, stored: Any, like: Any) -> bool:
     """Return whether an edited value is a long as a double has it, or a code without its zeros."""
-    if type(value) is float and type(like) in (int, Int64):
+    if type(value) is float and type(like) in _INTEGERS:
         return 2**53 <= abs(value) < 2**63
     if type(value) in NUMBER_TYPES and type(stored) is str:
         with suppress(ArithmeticError):
@@ -197,19 +220,25 @@ def restore(value: Any, like: Any) -> Any:
     return convert(value, like) if is_id and value and type(value) in (bytes, str) else value
 
 
-def unmarked(value: Any) -> list[Any]:
+def key_readings(value: Any, shape: Shape) -> list[Any]:
     """Return the values that a key may have been, before another program dropped its mark."""
-    values = [restore(value, like) for like in (ObjectId(bytes(12)), Binary(bytes(16), 4))]
-    if type(value) is str and value.startswith(('{"$', "{}")):
+    likes = {type(like): like for like in shape.examples}
+    if type(value) in (bytes, str) and (like := _MARKED.get((type(value), len(value)))):
+        likes.setdefault(type(like), like)
+    values = [value, *(convert(value, like) for like in likes.values())]
+    if type(value) in (dict, list):
+        values.append(Comparison().merged(value, MISSING, shape))
+    elif type(value) is str and value.startswith(('{"$', "{}")):
         with suppress(*PARSE_ERRORS):
             values.append(parse_value(value))
     return values
 
 
 def _from_text(text: str, like: Any) -> Any:
-    with suppress(*PARSE_ERRORS):
-        if text[:1] == "{" and type(parsed := parse_value(text)) is type(like):
-            return parsed
+    if text[:1] == "{":
+        with suppress(*PARSE_ERRORS):
+            if type(parsed := parse_value(text)) is type(like):
+                return parsed
     with suppress(*PARSE_ERRORS):
         return read_as(text, like, None, None) if text else None
     return text

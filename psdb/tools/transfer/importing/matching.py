@@ -18,7 +18,7 @@ from pymongo import ReadPreference
 from pymongo.collection import Collection
 
 from psdb.tools.transfer.cells.forms import cell_text, is_cell_of, readings
-from psdb.tools.transfer.cells.typed_values import Comparison, Shape, convert, unmarked
+from psdb.tools.transfer.cells.typed_values import Comparison, Shape, convert, key_readings
 from psdb.tools.transfer.errors import TransferError, excerpt
 from psdb.tools.transfer.importing.reader import CheckedInput
 from psdb.tools.transfer.options import WriteOptions
@@ -201,9 +201,9 @@ class Matcher:
         """A typed value has only the readings that the stored keys or a dropped mark suggest."""
         if value is None or value is MISSING:
             return list(blanks)
-        values = [value, _UNCHECKED.merged(value, MISSING, shape), *unmarked(value)]
-        values += (convert(value, like) for like in shape.examples)
-        if type(value) is not str and type(text := convert(value, "")) is str and text.isdigit():
+        values = key_readings(value, shape)
+        may_be_code = self._code_widths and type(value) is not str
+        if may_be_code and type(text := convert(value, "")) is str and text.isdigit():
             values += map(text.zfill, self._code_widths)
         return list({order.key(one): one for one in values if one is not None}.values())
 

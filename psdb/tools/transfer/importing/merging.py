@@ -19,7 +19,13 @@ from typing import Any, Final
 
 from psdb.tools.transfer.cells import forms, kinds
 from psdb.tools.transfer.cells.stored_types import read_as, shows_type
-from psdb.tools.transfer.cells.typed_values import Comparison, Shape, has_lost_digits, is_null
+from psdb.tools.transfer.cells.typed_values import (
+    Comparison,
+    Shape,
+    has_lost_digits,
+    is_null,
+    is_same_scalar,
+)
 from psdb.tools.transfer.errors import Problem, TransferError, excerpt
 from psdb.tools.transfer.importing.matching import NullStruct, TableRow
 from psdb.tools.transfer.importing.reader import CheckedInput
@@ -104,6 +110,8 @@ class Merger:
         comparison = Comparison(is_whole=self._is_whole, check=check)
         for column, cell in zip(self._columns, row.cells, strict=True):
             (path, stored), value = column.find(document), cell
+            if is_same_scalar(cell, stored) and not (column.declared or self._options.drop):
+                continue
             assert column.shape
             if type(cell) is NullStruct:
                 path, stored, value = cell.path, value_at(document, cell.path), None

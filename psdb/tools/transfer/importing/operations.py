@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from array import array
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from itertools import islice, repeat, takewhile
-from typing import Any
+from itertools import count, islice, repeat, takewhile
+from typing import Any, Final
 
 from pymongo import DeleteOne, InsertOne, ReplaceOne, UpdateOne
 from pymongo.collection import Collection
@@ -22,8 +23,11 @@ from psdb.tools.transfer.spool import in_blocks
 from psdb.tools.transfer.tables.field_paths import FieldPath, dotted, value_at
 from psdb.tools.transfer.workbooks.export_record import UNKNOWN_UUID, ExportRecord
 from psdb_base.collection_definitions import write_options
+from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+
+_BUCKETS_PER_ROW: Final = 4
 
 
 @dataclass
@@ -75,6 +79,10 @@ class TableMerge:
         self.merger = Merger(checked, ExportRecord(uuid, rows, headings, keys), options)
         self._unchanged = 0
         """The number of rows before the first batch with a write, which need no second look."""
+        self._equal_to = array("q", [-1]) * checked.count
+        """For each row that equals its only candidate, the bucket of that document's `_id`."""
+        self._is_edited = bytearray(_BUCKETS_PER_ROW * checked.count)
+        """Whether a row edits a document of each bucket. A set of keys would take more memory."""
         if options.mode != "delete":
             batches = self._batches(0, is_empty=options.drop)
             for batch in takewhile(lambda one: not one.lines, batches):
@@ -93,24 +101,38 @@ class TableMerge:
         kept = (
             checked.cells if checked.cells and checked.cells.count else repeat(None, checked.count)
         )
-        pairs = islice(zip(checked.spool, kept, strict=True), start, None)
-        for block in in_blocks(pairs, lambda pair: len(pair[0][1]) + stored_size):
-            documents = bson_codec.decode_all([raw for (_, raw), _ in block])
+        entries = islice(zip(checked.spool, kept, count(), strict=False), start, None)
+        for block in in_blocks(entries, lambda entry: len(entry[0][1]) + stored_size):
+            unsettled = [entry for entry in block if not self._is_settled(entry[2])]
+            documents = bson_codec.decode_all([raw for (_, raw), _, _ in unsettled])
             is_exact = checked.sample and not is_empty and options.mode != "delete"
             same = self._matcher.stored_bson(documents) if is_exact else ()
-            rows = [
-                TableRow.of(line, cells, document, checked.columns)
-                for ((line, raw), cells), document in zip(block, documents, strict=True)
+            rows = {
+                at: TableRow.of(line, cells, document, checked.columns)
+                for ((line, raw), cells, at), document in zip(unsettled, documents, strict=True)
                 if raw not in same
-            ]
-            found = {} if is_empty else self._matcher.candidates(rows)
+            }
+            found = {} if is_empty else self._matcher.candidates(list(rows.values()))
             deleted: set[int] = set()
             writes = []
-            for row in rows:
+            for at, row in rows.items():
+                buckets = list(map(self._bucket, found.get(row.line, ())))
                 with suppress(SkippedRowError):
-                    writes.append((row.line, self._for_row(row, found, deleted)))
+                    writes.append((row.line, operation := self._for_row(row, found, deleted)))
+                    if operation is not None:
+                        for bucket in buckets:
+                            self._is_edited[bucket] = True
+                    elif len(buckets) == 1:
+                        self._equal_to[at] = buckets[0]
             unchanged = len(block) - sum(operation is not None for _, operation in writes)
             yield from _batches(writes, 0 if options.mode == "delete" else unchanged)
+
+    def _bucket(self, document: Document) -> int:
+        return hash(order.key(document.get("_id"))) % len(self._is_edited)
+
+    def _is_settled(self, at: int) -> bool:
+        """Return whether the rehearsal found a row equal to a document that no row edits."""
+        return self._equal_to[at] >= 0 and not self._is_edited[self._equal_to[at]]
 
     def _for_row(self, row: TableRow, found: dict[int, list[Document]], deleted: set[int]) -> Any:
         stored = next((one for one in found.get(row.line, ()) if id(one) not in deleted), None)
@@ -155,9 +177,9 @@ def _export_record(
         return "", [""]
     if not any(rows) and options.mode != "delete":
         raise TransferError(
-            "the workbook was exported from a pipeline or a view, or without a header, so its "
-            "edits cannot be told from later changes; export the collection itself, or add "
-            "--overwrite to write every cell"
+            "the workbook was exported from a pipeline or a view, without a header, or without "
+            "the privilege to list collections, so its edits cannot be told from later changes; "
+            "export the collection itself, or add --overwrite to write every cell"
         )
     return uuid, rows
 

@@ -146,7 +146,7 @@ class ParquetReader:
         with batches.explaining_errors():
             source = batches.open_file(file)
             total = sum(source.metadata.row_group(n).num_rows for n in range(source.num_row_groups))
-            ranges, redundant = self._pandas_index(source.schema_arrow, total, cells)
+            ranges, redundant = self._pandas_index(file, source, total, cells)
             converters = self._make_converters(source, redundant)
             constants = self._partition_values(cells, source.schema_arrow.names)
             self._check_names({*ranges, *converters, *constants})
@@ -171,15 +171,22 @@ class ParquetReader:
         return name not in self._options.omitted_columns
 
     def _pandas_index(
-        self, schema: Any, rows: int, partitions: dict[str, Any]
+        self, file: BinaryIO, source: Any, rows: int, partitions: dict[str, Any]
     ) -> tuple[dict[str, range], set[str]]:
         """Return the index that only the metadata has, and the index columns that are not data."""
+        schema = source.schema_arrow
         try:
-            ranges, levels = _index_metadata(schema)
+            ranges, levels, row_numbers = _index_metadata(schema)
         except (AttributeError, LookupError, TypeError, ValueError) as error:
             raise TransferError("pandas' metadata is damaged; write the file again") from error
-        names = {*schema.names, *partitions}
-        ranges = {n: one for n, one in ranges.items() if n not in names and self._is_wanted(n)}
+        for name in ranges.keys() & schema.names:
+            index = ranges.pop(name)
+            if len(index) == rows and not _is_copy(file, source, name, index):
+                raise TransferError(
+                    f"pandas' index {excerpt(name)} has the name of a column with other values; "
+                    "rename one of them"
+                )
+        ranges = {n: one for n, one in ranges.items() if n not in partitions and self._is_wanted(n)}
         for name, values in ranges.items():
             if len(values) != rows:
                 raise TransferError(
@@ -189,13 +196,17 @@ class ParquetReader:
             self._shape(name)
         redundant = set()
         for field in (one for one in schema if one.name in levels):
-            if levels[field.name] in names:
-                redundant.add(field.name)  # a copy of that column
-            elif types.is_integer(field.type):
+            name = levels[field.name]
+            if name in partitions or (
+                name in schema.names and _is_copy(file, source, name, field.name)
+            ):
+                redundant.add(field.name)
+            elif field.name == row_numbers and types.is_integer(field.type):
                 redundant.add(field.name)
                 self._notes["pandas' row numbers omitted"] = None
             elif self._is_wanted(field.name):
-                message = f"pandas' index has no name and becomes {field.name}; name it, or "
+                message = f"pandas' index has no name of its own and becomes {field.name}; "
+                message += "name it, or "
                 self._warnings.add(Problem(None, message + _omitting([field.name])))
         return ranges, redundant
 
@@ -253,8 +264,13 @@ class ParquetReader:
             )
 
 
-def _index_metadata(schema: Any) -> tuple[dict[str, range], dict[str, Any]]:
-    """Return the named ranges of pandas' index, and the names of the levels that it has renamed."""
+def _index_metadata(schema: Any) -> tuple[dict[str, range], dict[str, Any], str | None]:
+    """Describe pandas' index.
+
+    Returns:
+        Its named ranges, the names of the levels that pandas has renamed, and the level that may
+        hold row numbers. One of several levels may instead hold the keys of `pandas.concat`.
+    """
     metadata = json.loads((schema.metadata or {}).get(b"pandas", b"{}"))
     index = metadata.get("index_columns", [])
     names = {one.get("field_name"): one["name"] for one in metadata.get("columns", [])}
@@ -264,7 +280,24 @@ def _index_metadata(schema: Any) -> tuple[dict[str, range], dict[str, Any]]:
         if type(one) is dict and one["name"] is not None
     }
     generated = [one for one in index if type(one) is str and _GENERATED_NAME.fullmatch(one)]
-    return ranges, {one: None if names.get(one) == one else names.get(one) for one in generated}
+    levels = {one: None if names.get(one) == one else names.get(one) for one in generated}
+    is_unnamed = len(index) == 1 and list(levels.values()) == [None]
+    return ranges, levels, index[0] if is_unnamed else None
+
+
+def _is_copy(file: BinaryIO, source: Any, name: str, index: range | str) -> bool:
+    """Return whether a column equals an index, which is a range or another column."""
+    done = 0
+    names = [name, index] if isinstance(index, str) else [name]
+    for count, arrays in batches.read_batches(file, source, names):
+        if isinstance(index, str):
+            is_equal = arrays[name].equals(arrays[index])
+        else:
+            is_equal = arrays[name].to_pylist() == list(index[done : done + count])
+        if not is_equal:
+            return False
+        done += count
+    return True
 
 
 def _check_groups(field: Any, text: str) -> None:

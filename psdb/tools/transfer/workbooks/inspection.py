@@ -149,7 +149,7 @@ def _negative(days: float, code: str, day_0: tuple[int, int, int]) -> datetime |
     """Return what a negative number means if its format is that of a time or a date."""
     elapsed = timedelta(milliseconds=round(days * 86_400_000))
     letters = set(_LITERAL.sub("", code).lower())
-    is_time = letters & {"h", "s"} and not letters & {"d", "y"}
+    is_time = letters & {"h", "s", "["} and not letters & {"d", "y"}
     return elapsed if is_time else datetime(*day_0, tzinfo=UTC) + elapsed
 
 

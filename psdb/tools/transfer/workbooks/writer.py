@@ -19,7 +19,9 @@ from psdb_base.documents.values import MISSING
 ROWS_MAX: Final = 1_048_576
 COLUMNS_MAX: Final = 16_384
 _CELL_CHARACTERS_MAX: Final = 32_767
-_ESCAPED: Final = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]|_(?=x[0-9a-fA-F]{4})")
+_CONTROL: Final = r"\x00-\x08\x0b-\x1f\ufffe\uffff"
+_ESCAPED: Final = re.compile(rf"[{_CONTROL}]|_(?=x[0-9a-fA-F]{{4}}[_{_CONTROL}])")
+"""Only what a reader would decode is escaped, because openpyxl, which pandas uses, decodes none."""
 
 
 def write_workbook(rows: Iterable[Sequence[Any]], out: BinaryIO, options: ExportOptions) -> None:

@@ -58,13 +58,21 @@ def test_a_last_row_that_is_data(table: str) -> None:
 @pytest.mark.parametrize("date_1904", [False, True])
 def test_negative_times(date_1904: bool) -> None:
     cells = [(-0.25, "hh:mm"), (-1.25, 20), (-0.25, "[h]:mm"), (-0.25, "0.00 \\h"), (0.25, "hh:mm")]
+    cells.append((-0.25, "[mm]"))
     with Workbook(out := io.BytesIO(), {"in_memory": True, "date_1904": date_1904}) as book:
         sheet = book.add_worksheet()
-        sheet.write_row(0, 0, list("abcde"))
+        sheet.write_row(0, 0, list("abcdef"))
         for column, (number, code) in enumerate(cells):
             sheet.write_number(1, column, number, book.add_format({"num_format": code}))
     (row,) = read(out.getvalue(), "")
-    assert list(row.values()) == ["-6:00:00", "-30:00:00", "-6:00:00", -0.25, "06:00:00"]
+    assert list(row.values()) == [
+        "-6:00:00",
+        "-30:00:00",
+        "-6:00:00",
+        -0.25,
+        "06:00:00",
+        "-6:00:00",
+    ]
 
 
 def test_a_negative_time_in_xls() -> None:
@@ -74,6 +82,11 @@ def test_a_negative_time_in_xls() -> None:
 def test_text_that_resembles_the_escapes_of_a_workbook() -> None:
     documents = [{"Due_x0020_x0031_": text} for text in ("_x0020_x0031_", "_x0020\r_", "_x005F_")]
     assert read(export(documents, format="xlsx"), "") == documents
+
+
+def test_text_that_is_no_escape_is_written_as_it_is() -> None:
+    archive = zipfile.ZipFile(io.BytesIO(export([{"a": "logo_x1080.png"}], format="xlsx")))
+    assert b">logo_x1080.png<" in archive.read("xl/worksheets/sheet1.xml")
 
 
 @pytest.mark.parametrize("folder", ["", "book/"])
