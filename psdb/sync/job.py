@@ -86,11 +86,12 @@ class Job:
         patterns_accepted: Whether each pattern has matched, or need not.
         secret: The key for masking.
         outdated_masks: Whether the target holds values masked by the algorithm of format 1.
-        last_rename: The resume token's data of the last event that the next three reflect. It
+        last_rename: The resume token's data of the last event that the next four reflect. It
         precedes them, so that a concurrent `write` never stores it without its effects.
         former_names: For each renamed collection, the names whose `omit` and `mask` it inherits.
         known_fields: The paths in the first documents of each collection with an `omit` or a
         `mask`, or None before they are read.
+        with_moves: Those of them in which a document has moved to another shard.
         exposures: For each collection, the renames that may have exposed protected values in it.
         accepted_exposures: Those despite which the user has continued.
         uuids: The source's UUID of each namespace, at a time up to which all renames are known.
@@ -122,6 +123,7 @@ class Job:
     last_rename: str = ""
     former_names: dict[str, list[str]] = field(default_factory=dict)
     known_fields: dict[str, list[str]] | None = None
+    with_moves: list[str] = field(default_factory=list)
     exposures: dict[str, list[str]] = field(default_factory=dict)
     accepted_exposures: list[str] = field(default_factory=list)
     uuids: dict[str, Any] | None = None

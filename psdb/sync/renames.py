@@ -8,6 +8,9 @@ writes to that collection, until the user accepts it:
 
 - An update removes a protected field, and sets an unknown one. The event does not say whether the
   value has moved. Stopping at known fields too would stop at `$unset` with a new `updatedAt`.
+- A document lacks a protected field and has an unknown one, where an update may have had no
+  description: in a time series' metadata, which has no events, and in a collection in which a
+  document has changed its shard, which is reported as a deletion and an insertion.
 - An excluded collection gets another name. Excluding that as well would omit a collection that was
   built under a staging name.
 - A collection comes from another database, where its name is not reported.
@@ -61,6 +64,9 @@ class Renames:
         self._lock = threading.RLock()
         self._token: Any = None
         """Where the last reading ahead has ended."""
+        self._time: Any = None
+        self._writes = set[tuple[str, str, str]]()
+        """The deletions and insertions at the cluster time `_time`, and so of one transaction."""
 
     def sample_fields(self, side: Deployment) -> None:
         """Record the fields in the first documents of each collection that has a rule."""
@@ -74,16 +80,24 @@ class Renames:
     def note(self, event: Document) -> None:
         """Record the effect of an event, unless it has been read ahead."""
         job, position = self._job, event["_id"]["_data"]  # resume tokens sort in event order
-        if not job.withholds_values or event["operationType"] not in ("rename", "update"):
+        kind = event["operationType"]
+        if not job.withholds_values or kind not in ("rename", "update", *self._move_kinds()):
             return
         with self._lock:
             if position <= job.last_rename:
                 return
-            if event["operationType"] == "rename":
+            if kind == "rename":
                 self._note_rename(*event_namespaces(event))
             elif protected := self._protected(ns := event_namespaces(event)[0]):
-                self._note_update(ns, Update(event["updateDescription"]), protected)
+                if kind == "update":
+                    update = Update(event["updateDescription"])
+                    self._note_fields(ns, filter(update.removes, protected), update.assigned)
+                else:
+                    self._note_move(ns, event)
             job.last_rename = position
+
+    def _move_kinds(self) -> tuple[str, ...]:
+        return ("delete", "insert") if self._job.rewrites_fields and self._source.is_router else ()
 
     def _note_rename(self, old: str, new: str) -> None:
         job = self._job
@@ -92,13 +106,35 @@ class Renames:
         job.former_names = job.former_names | {new: sorted(names)}
         if job.known_fields and (old in job.known_fields or new in job.known_fields):
             job.known_fields = job.known_fields | {new: job.known_fields.get(old, [])}
+        if old in job.with_moves:
+            job.with_moves = sorted({*job.with_moves, new})
         self._expose(new, *job.exposures.get(old, []))
         if self._selection.excludes(old) and not self._selection.excludes(new):
             self._expose(new, f"{old} is excluded, and was renamed to {new}")
 
-    def _note_update(self, ns: str, update: Update, protected: list[str]) -> None:
-        for removed in filter(update.removes, protected):
-            unknown = self._unknown(ns, update.assigned)
+    def _note_move(self, ns: str, event: Document) -> None:
+        if event["clusterTime"] != self._time:
+            self._time, self._writes = event["clusterTime"], set()
+        key = repr(event["documentKey"]["_id"])
+        self._writes.add((event["operationType"], ns, key))
+        if {("delete", ns, key), ("insert", ns, key)} <= self._writes:
+            self._job.with_moves = sorted({*self._job.with_moves, ns})
+
+    def _note_documents(self, ns: str, documents: list[RawBSONDocument], prefix: str) -> None:
+        """Record the renames that documents may have had among the paths with a prefix."""
+        known = (self._job.known_fields or {}).get(ns, [])
+        expected = {
+            field: {field, *(path for path in known if is_within(path, [field]))}
+            for field in self._protected(ns)
+            if field.startswith(prefix)
+        }
+        for document in documents if expected else ():
+            paths = {path for path in _paths_of([document]) if path.startswith(prefix)}
+            self._note_fields(ns, (one for one in expected if expected[one] - paths), paths)
+
+    def _note_fields(self, ns: str, removed_fields: Iterable[str], assigned: set[str]) -> None:
+        for removed in removed_fields:
+            unknown = self._unknown(ns, assigned)
             for path in sorted(unknown):
                 if path.rpartition(".")[0] not in unknown:
                     self._expose(ns, f"{ns}:{removed} may have been renamed to {path}")
@@ -126,8 +162,11 @@ class Renames:
         known, protected = (self._job.known_fields or {}).get(ns, []), self._protected(ns)
         return {path for path in paths.difference(known) if not is_within(path, protected)}
 
-    def check(self, ns: str, documents: list[RawBSONDocument]) -> None:
-        """Learn the history of documents that have just been read. Raises ExposureError."""
+    def check(self, ns: str, documents: list[RawBSONDocument], meta_field: str | None) -> None:
+        """Learn the history of documents that have just been read. Raises ExposureError.
+
+        `meta_field` is that of a time series. No other field of its documents can be updated.
+        """
         job = self._job
         if not job.withholds_values:
             return
@@ -144,6 +183,8 @@ class Renames:
             elif not job.once and self._protected(ns) and self._unknown(ns, _paths_of(documents)):
                 self._read_ahead()
             self._note_origin(ns)
+            if ns in job.with_moves or (meta_field and not job.once):
+                self._note_documents(ns, documents, f"{meta_field}." if meta_field else "")
             if set(job.exposures.get(ns, [])).difference(job.accepted_exposures):
                 raise ExposureError(open_exposures(job, self._selection))
 
@@ -158,7 +199,10 @@ class Renames:
 
     def _read_ahead(self) -> None:
         source, has_rules = self._source, self._job.rewrites_fields
-        match = {"operationType": {"$in": ["rename", "update"] if has_rules else ["rename"]}}
+        kinds = ["rename", "update"] if has_rules else ["rename"]
+        match: Document = {"operationType": {"$in": kinds}}
+        if moves := self._move_kinds():
+            match = {"$or": [match, {"operationType": {"$in": moves}, "lsid": {"$exists": True}}]}
         tokens = filter(None, (self._token, self._job.token))
         start = max(tokens, key=lambda token: token["_data"], default=None)
         now = mark_time(source)

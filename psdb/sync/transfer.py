@@ -336,7 +336,9 @@ class Transfer:
         """Write documents, and return the `_id`s of those rejected with DuplicateKey (11000)."""
         if not documents:
             return []
-        self.renames.check(ns, documents)
+        definition = self._definitions.get(ns)
+        time_series = definition.options.get("timeseries", {}) if definition else {}
+        self.renames.check(ns, documents, time_series.get("metaField"))
         raws = [self.selection.rewrite(ns, bytes(document.raw)) for document in documents]
         options = {"ordered": False, "bypassDocumentValidation": True}
         errors = self.target.write(

@@ -10,7 +10,7 @@ import pytest
 from pymongo import MongoClient
 
 from integration.sync.harness import Sync
-from psdb.testing import ReplicaSet
+from psdb.testing import ReplicaSet, ShardedCluster
 from support.other_engines import MongoReplicaSet
 
 DATABASE_NUMBERS = itertools.count()
@@ -26,6 +26,8 @@ def deployments(tmp_path_factory):
             key = (engine, role if engine == "psdb" else None, members)
             if key not in started and engine == "psdb":
                 started[key] = stack.enter_context(ReplicaSet(members))
+            elif key not in started and engine == "cluster":
+                started[key] = stack.enter_context(ShardedCluster())
             elif key not in started:
                 directory = tmp_path_factory.mktemp("mongod")
                 started[key] = stack.enter_context(MongoReplicaSet(directory, members, auth=True))

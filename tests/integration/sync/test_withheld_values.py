@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import random
 from contextlib import suppress
+from datetime import UTC, datetime
 from itertools import count
 
 import pytest
@@ -23,6 +24,7 @@ def card(number):
     secret = f"secret{number}x"
     return {
         "_id": number,
+        "region": number % 2,
         "pan": f"{secret}pan",
         "home": {"street": f"{secret}street"},
         "card": {"pin": f"{secret}pin", "brand": "visa"},
@@ -37,6 +39,23 @@ def prepare(pair, documents=3):
     db.plain.insert_one({"_id": 0, "number": "public"})
     for flag, pattern in (*RULES, ("--exclude", "vault")):
         pair.sync.arguments += [flag, f"{db.name}.{pattern}"]
+
+
+def shard(c):
+    """Shard a collection, with the documents whose `region` is positive on a shard of their own."""
+    admin, config = c.database.client.admin, c.database.client.config
+    primary = config.databases.find_one(c.database.name)["primary"]
+    other = config.shards.find_one({"_id": {"$ne": primary}})["_id"]
+    c.create_index("region")
+    admin.command("shardCollection", c.full_name, key={"region": 1})
+    admin.command("split", c.full_name, middle={"region": 1})
+    admin.command("moveChunk", c.full_name, find={"region": 1}, to=other, _waitForDelete=True)
+
+
+def move(c, key, update):
+    """Update a document of a sharded collection, such that it changes its shard."""
+    if found := c.find_one(key, {"region": 1}):
+        c.update_one(found, {"$set": {"region": 1 - found.get("region", 0)}, **update})
 
 
 def everything_written(pair, stream):
@@ -57,6 +76,7 @@ def change(rng, db, numbers):
         (1, lambda: c.update_one(chosen, {"$rename": {old: new}})),
         (1, lambda: c.update_many({}, {"$rename": {old: new}})),
         (1, lambda: c.update_one(chosen, {"$rename": {new: rng.choice(UNKNOWN)}})),
+        (2, lambda: move(c, chosen, {"$rename": {old: new}})),
         (1, lambda: c.delete_one(chosen)),
         (3, lambda: c.rename(rng.choice(NAMES), dropTarget=True)),
     )
@@ -67,10 +87,14 @@ def change(rng, db, numbers):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("direction", ["psdb-psdb", "psdb-mongod", "mongod-psdb", "cluster-psdb"])
 @pytest.mark.timeout(600)
-def test_no_generated_history_copies_a_withheld_value(pair, seed):
+def test_no_generated_history_copies_a_withheld_value(make_pair, direction, seed):
+    pair = make_pair(direction)
     rng, numbers, sync = random.Random(seed), count(10_000), pair.sync
     prepare(pair, rng.choice((3, 2500)))
+    if direction == "cluster-psdb":
+        shard(pair.source.cards)
     with pair.target.watch(max_await_time_ms=100) as stream:
         sync.start()
         sync.wait_for(lambda _status: True)
@@ -125,6 +149,42 @@ def test_a_renamed_field_stops_the_sync_until_that_rename_is_accepted(pair, is_r
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("is_running", [True, False])
+def test_a_rename_that_moves_its_document_to_another_shard_stops_the_sync(make_pair, is_running):
+    pair = make_pair("cluster-psdb")
+    prepare(pair)
+    cards, sync = pair.source.cards, pair.sync
+    shard(cards)
+    sync.follow()
+    move(cards, {"_id": 0}, {"$rename": {"card.brand": "brand"}})
+    wait_until(lambda: pair.target.cards.find_one({"brand": "visa"}), strict=True)
+    if not is_running:
+        sync.kill()
+    move(cards, {"_id": 1}, {"$rename": {"home.street": "street"}})
+    if is_running:
+        assert sync.process.wait(60) == 1
+    code, output = sync.run("commit", "--keepSourceOpen")
+    assert (code, pair.target.cards.distinct("street")) == (1, [])
+    assert "cards:home may have been renamed to street" in output
+
+
+@pytest.mark.long
+def test_a_rename_in_the_metadata_of_a_time_series_stops_the_sync(pair):
+    db, sync = pair.source, pair.sync
+    db.create_collection("visits", timeseries={"timeField": "at", "metaField": "by"})
+    db.visits.insert_one({"at": datetime.now(UTC), "by": {"mail": "secret"}})
+    sync.arguments += ["--mask", f"{db.name}.visits:by.mail"]
+    sync.copy_and_stop()
+    db.visits.insert_one({"at": datetime.now(UTC), "by": {}, "new": 1})
+    db.visits.update_many({}, {"$rename": {"by.mail": "by.address"}})
+    code, output = sync.run("commit", "--keepSourceOpen")
+    assert (code, pair.target.visits.distinct("by.address")) == (1, [])
+    assert output.count("may have been renamed") == 1
+    sync.commit("--keepSourceOpen", "--allowRenames")
+    assert pair.target.visits.distinct("by.address") == ["secret"]
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("is_across", [False, True])
 def test_a_renamed_excluded_collection_stops_the_sync(pair, is_across):
     db, sync = pair.source, pair.sync
@@ -149,7 +209,7 @@ def test_a_sync_of_format_3_notices_a_rename_that_preceded_the_upgrade(make_pair
     pair.sync.copy_and_stop()
     path = pair.sync.directory / "job.json"
     job = json.loads(path.read_text()) | {"format": 3}
-    for name in ("accepted_exposures", "exposures", "known_fields"):
+    for name in ("accepted_exposures", "exposures", "known_fields", "with_moves"):
         del job[name]
     path.write_text(json.dumps(job))
     pair.source.cards.update_many({}, {"$rename": {"pan": "number"}})
