@@ -129,10 +129,9 @@ def _chain_tests(tokens: list[Token], first: int, head: str) -> Iterator[_Edit]:
             calls.append(("searched", last, f", {key}"))
         elif _is_tested(tokens, first, last, is_condition=head in ("Boolean", "if", "while")):
             calls.append(("tested", last, ""))
-    if calls:
-        opening = "".join(f"__shell.{name}(" for name, _, _ in reversed(calls))
-        yield _Edit(tokens[first].start, opening)
-        yield from (_Edit(tokens[end].end, f"{arguments})") for _, end, arguments in calls)
+    for name, end, _ in reversed(calls):  # `sleeps.py` may enclose a part, but not the whole
+        yield _Edit(tokens[first].start, f"__shell.{name}(", rank=0 if end == last else 2)
+    yield from (_Edit(tokens[end].end, f"{arguments})") for _, end, arguments in calls)
 
 
 def _searched_key(tokens: list[Token], first: int) -> str:

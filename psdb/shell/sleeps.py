@@ -28,7 +28,9 @@ _HEADS: Final = ("await", "catch", "for", "if", "switch", "while", "with")
 _CLAUSES: Final = ("catch", "else", "finally")
 _NO_EXPRESSIONS: Final = ("break", "class", "const", "continue", "do", "let", "throw", "var")
 _BEFORE_RESULT: Final = ("", "?", ":", "&&", "||", "??", "=", "void")
-_CODE: Final = re.compile(r"""sleep|\)\s*\{|\A\{(?!\s*["'\w$.]+\s*:)""")
+_COMBINATOR: Final = re.compile(r"Promise\.(?:all|allSettled|any|race|resolve)\(")
+_INVOKED_FUNCTION: Final = re.compile(r"(!|void)?(?:async)?function[\w$]*\(\{\(")
+_CODE: Final = re.compile(r"""sleep|\)\s*\{|\A\[\s*[\w$.]+\(|\A\{(?!\s*["'\w$.]+\s*:)""")
 _NUMBERS: Final = count(1)
 _WORDS: Final = set[str]()
 """The words of `note_words` so far. Like a program's functions, they outlive it."""
@@ -43,6 +45,10 @@ class _Use(NamedTuple):
     function: int | str = "null"
     needs: int = _WAITS
     limit: int = _ENDS
+
+    @property
+    def opening(self) -> str:
+        return f"__shell.final({self.function}, {self.needs}, {self.limit}, "
 
 
 def note_words(program: str) -> None:
@@ -129,8 +135,9 @@ def _in_block(tokens: list[Token], function: int, ends: set[str]) -> Iterator[In
             yield from _in_block(statement[2:], function, ends & {"return"})
         elif texts[0] == "return":
             yield from _in_expression(statement[1:] if ends else [], _Use(function))
-        elif texts[2:3] == ["="] and rest[-2:] == ["await", texts[1]] and "(" not in rest:
-            yield from _in_expression(statement[3:], _Use())
+        elif "=" in texts[1:3] and "," not in texts and _passes_on(texts, rest, ends):
+            use = _Use(function) if "await" not in rest else _Use()
+            yield from _in_expression(statement[texts.index("=") + 1 :], use)
         elif not function and texts[0] not in _NO_EXPRESSIONS:
             yield statement[0].start, "__shell.result = ", -1
             yield from _in_expression(statement if is_last else [], _Use(0))
@@ -138,11 +145,21 @@ def _in_block(tokens: list[Token], function: int, ends: set[str]) -> Iterator[In
             yield from _in_expression(statement, _Use(function, needs=_ENDS))
 
 
+def _passes_on(assignment: list[str], following: list[str], ends: set[str]) -> bool:
+    """Return whether the next statement only awaits or returns the assigned variable."""
+    name, lead = assignment[assignment.index("=") - 1], following[:-1]
+    is_awaited = lead[-1:] == ["await"] and lead[-2:-1] in ([], ["="], ["return"])
+    is_returned = lead == ["return"] and "return" in ends
+    return following[-1] == name and "(" not in following and (is_awaited or is_returned)
+
+
 def _in_expression(siblings: list[Token], use: _Use) -> Iterator[Insertion]:
     """Yield the edits of the calls whose result is that of an expression."""
     tokens, first = [*siblings, *[END] * 3], 0
     texts = [token.text for token in tokens]
-    use = use._replace(needs=_ENDS) if "void" in texts else use
+    use = use._replace(needs=_ENDS) if "void" in texts or texts[0] == "!" else use
+    if invoked := _INVOKED_FUNCTION.fullmatch("".join(texts)):
+        yield from ((tokens[bool(invoked[1])].start, use.opening, -1), (siblings[-2].end, ")", 1))
     while texts[first] not in ("", "=>", "function"):
         last = chain_end(tokens, first + (texts[first] == "new"))
         if not tokens[first].ends_operand and texts[first] != "new":
@@ -156,7 +173,7 @@ def _in_expression(siblings: list[Token], use: _Use) -> Iterator[Insertion]:
 def _in_chain(chain: list[Token], use: _Use) -> Iterator[Insertion]:
     """Yield the edits of an operand such as `a.b(c).then(d)`, whose final call is that of `b`."""
     texts = [token.text for token in chain]
-    if texts[-1] != "(" or "?." in texts or texts[0] in ("eval", "import", "sleep", "super"):
+    if texts[-1] != "(" or texts[0] in ("eval", "import", "sleep") or texts == ["super", "("]:
         return
     if len(chain) == 1:
         yield from _in_expression(chain[0].children, use)
@@ -167,11 +184,32 @@ def _in_chain(chain: list[Token], use: _Use) -> Iterator[Insertion]:
             yield from _in_chain(
                 chain[:-3], use if texts[-2] == "catch" else use._replace(limit=_WAITS)
             )
+    elif _COMBINATOR.fullmatch("".join(texts)):
+        parts = chain[-1].children
+        parts = parts[0].children if len(parts) == 1 and parts[0].text == "[" else parts
+        if all(one.text != "," for one in parts[:-1]):  # another promise could end the wait
+            yield from _in_expression([one for one in parts if one.text != ","], use)
+    elif texts[0] == "new" and texts.index("(") == len(texts) - 1:
+        yield from ((chain[1].start, f"({use.opening}", 1), (chain[-2].end, "))", -1))
     else:
-        opening = f"__shell.final({', '.join(map(str, use))}, "
-        if texts[0] == "new" and texts.index("(") == len(texts) - 1:
-            yield from ((chain[1].start, f"({opening}", 1), (chain[-2].end, "))", -1))
-            return
-        yield from ((chain[0].start, opening, 1), (chain[-2].end, ")", -1))
-        if len(chain) > 2 and (texts[-2] == "[" or texts[-3] == "."):
-            yield chain[-2 if texts[-2] == "[" else -3].start, ", __owner => __owner", 1
+        yield from _in_callee(chain[:-1], use)
+
+
+def _in_callee(chain: list[Token], use: _Use) -> Iterator[Insertion]:
+    """Yield the edits that pass a callee to `final`, a method as its owner and a getter."""
+    is_optional = chain[-1].text == "?."
+    chain = chain[:-1] if is_optional else chain
+    texts = ["", *(token.text for token in chain)]
+    is_member = texts[-2] in (".", "?.")
+    member = chain[-2] if is_member else chain[-1] if texts[-1] == "[" and texts[-2] else None
+    closing = ")"
+    if member and member.text == "?.":
+        # `final(…)?.()` must skip the call for a missing owner, but fail for a missing method.
+        closing = ")" if is_optional else " ?? (__owner == null ? null : 0))?."
+    elif "?." in texts:
+        return  # the owner may be missing because the chain has been cut short, or by a fault
+    is_inherited = texts[1] == "super" and member is chain[1]
+    yield chain[0].start, use.opening + "this, () => " * is_inherited, 1
+    if member and not is_inherited:
+        yield member.start, ", __owner => __owner", 1
+    yield chain[-1].end, closing, -1

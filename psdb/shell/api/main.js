@@ -57,8 +57,9 @@ const MODULE_LINES = 1000;
 let nextLine = MODULE_LINES;
 let running;
 
-// Return whether a script, and not a module, has called the function that calls this one.
-const isScriptCaller = () => parseInt(new Error().stack.split("<input>:")[3]) > MODULE_LINES;
+// Return whether a script, and not a module, is `depth` calls above the caller of this function.
+exports.isScriptCaller = (depth = 1) =>
+  parseInt(new Error().stack.split("<input>:")[2 + depth]) > MODULE_LINES;
 
 // mongosh awaits the last result of a file, and that of each line of a pipe or a terminal.
 const isAwaited = () => !running.steps || (running.showsEach && !running.sharesLine);
@@ -72,7 +73,7 @@ function evaluate(program, display, showsEach, lastState) {
   running = { name, display, showsEach, firstLine, offset: nextLine, line: firstLine, path };
   Object.assign(running, { steps, lastState });
   programs.push(running);
-  noteRegExpReads(code, isScriptCaller);
+  noteRegExpReads(code);
   nextLine += code.split("\n").length;
   if (path) Object.assign(globalThis, { __dirname: path[0], __filename: path[1] });
   try {

@@ -23,20 +23,21 @@ const { refusal } = require("refusals");
 // The state of a caller after its call: it continues, waits for the result, or ends without it.
 const [BUSY, WAITS, ENDS] = [0, 1, 2];
 const NUMBER = /\/\*#(-?\d+)\*\//;
-const TOP_LEVEL = { promise: 0, rejection: 0 };
 const { then, finally: thenFinally } = Promise.prototype;
 const { apply, bind, call, toString } = Function.prototype; // `async_functions.js` replaces two
 const timers = new Set();
 const rejections = [];
-const frames = []; // the callers on the stack, each with the time at which it is `due` to continue
 const [handled, pending, iterated] = [new WeakSet(), new WeakSet(), new WeakSet()];
 const awaited = new Set(); // the pending promises whose result something waits for
 const numbers = new WeakMap();
 let promiseCount = 0;
-let taskStart = TOP_LEVEL;
-let isInJob = false;
-let announced; // the innermost call whose caller's state is known
 let sleepResult;
+
+// What is on the stack, outermost first. A frame that waits has the time at which it is `due` to
+// continue. A task has its `firstPromise` and `firstRejection`. A statement, or a call of `callee`,
+// has the `state` of its caller. A job has no caller, and hides the state of the frames below it.
+const frames = [{ firstPromise: 0, firstRejection: 0 }, { state: BUSY }];
+const innermost = (property) => frames.findLast((frame) => property in frame);
 
 // `await` and `then` both read this property, which is the only sign that a promise has a handler.
 // They need the built-in constructor. For a script, `instrumentation.py` substitutes the proxy.
@@ -71,17 +72,8 @@ function within(frame, work) {
   }
 }
 
-function announcing(next, work) {
-  const outer = announced;
-  announced = next;
-  try {
-    return work();
-  } finally {
-    announced = outer;
-  }
-}
-
-const calling = (state, callee, ...parts) => announcing({ state, callee }, () => callee(...parts));
+const runJob = (job = native.runJob) => within({ isJob: true, state: BUSY }, job);
+const calling = (state, callee, ...parts) => within({ state, callee }, () => callee(...parts));
 const startsTask = (callee) =>
   callee?.[Symbol.toStringTag] === "AsyncFunction" ||
   [exports.Promise, asyncGenerator.next].includes(callee);
@@ -93,6 +85,16 @@ function numberOf(callee) {
   return numbers.get(callee);
 }
 
+// Return the state of whatever has called the function with this number, which is running.
+function stateOf(number) {
+  if (number === null) return WAITS;
+  const { callee, state } = innermost("state");
+  // An async function that was not announced has been resumed, or its task's frame is due.
+  if (number !== (callee ? numberOf(callee) : 0)) return number < 0 ? stateOfJob() : BUSY;
+  // The shell makes each announced call itself. One from a script is recursive, and not final.
+  return number > 0 && state !== BUSY && require("main").isScriptCaller(3) ? BUSY : state;
+}
+
 // Return the callee of a final call, such that calling it announces its caller's state.
 exports.final = (caller, needs, limit, owner, member) => {
   const [self, method] = member ? [owner, member(owner)] : [undefined, owner];
@@ -101,45 +103,30 @@ exports.final = (caller, needs, limit, owner, member) => {
   if (!numberOf(callee) && !startsTask(callee) && callee !== globalThis.load) {
     return member ? bind.call(method, self) : method;
   }
-  // An async function that was not announced has been resumed, or its task's frame is due.
-  const isOwn = caller === (announced?.callee ? numberOf(announced.callee) : announced && 0);
-  const own = caller === null ? WAITS : isOwn ? announced.state : caller < 0 ? stateOfJob() : BUSY;
+  const own = stateOf(caller);
   const state = Math.min(own >= needs ? own : BUSY, limit);
   return function (...parts) {
     const work = () => (new.target ? new method(...parts) : Reflect.apply(method, self, parts));
-    return announcing({ state, callee }, work);
+    return within({ state, callee }, work);
   };
 };
 
-exports.beginStatement = (state) => (announced = { state });
-exports.runLoaded = (run) =>
-  announcing(announced, () => run(announced?.callee === globalThis.load ? announced.state : WAITS));
+exports.beginStatement = (state) => frames.splice(-1, 1, { state });
+exports.runLoaded = (run) => {
+  const { callee, state } = innermost("state");
+  return within({ state: BUSY }, () => run(callee === globalThis.load ? state : WAITS));
+};
 
 // Call an async function or a promise's executor. In mongosh, its caller continues as soon as it
 // waits, and may then attach handlers to earlier promises, as in `Promise.allSettled([a(), b()])`.
 // Until the call returns, only the promises that are created meanwhile can count as unhandled.
 function runTask(task, frame = {}) {
-  const { callee, hasTask, state } = announced ?? {};
-  const isDirect = !hasTask && startsTask(callee);
-  if (isDirect) announced.hasTask = true;
-  frame.due ??= isDirect && state !== BUSY ? Infinity : -Infinity;
-  const outer = taskStart;
-  taskStart = { promise: promiseCount, rejection: rejections.length };
-  try {
-    return watch(within(frame, task));
-  } finally {
-    taskStart = outer;
-  }
-}
-
-function runJob(job = native.runJob) {
-  const wasInJob = isInJob;
-  isInJob = true;
-  try {
-    return announcing(undefined, job);
-  } finally {
-    isInJob = wasInJob;
-  }
+  const call = innermost("state");
+  const isDirect = !call.hasTask && startsTask(call.callee);
+  call.hasTask ||= isDirect;
+  frame.due ??= isDirect && call.state !== BUSY ? Infinity : -Infinity;
+  Object.assign(frame, { firstPromise: promiseCount, firstRejection: rejections.length });
+  return watch(within(frame, task));
 }
 
 const asJob = (callback) =>
@@ -195,10 +182,11 @@ exports.secondsToNextTimer = () =>
 // Run one job, or the next timer that is due by the deadline, and return whether there was any.
 function step(deadline = Infinity, checksRejections = true) {
   if (runJob()) return true;
+  const { firstPromise, firstRejection } = innermost("firstPromise");
   try {
-    for (const rejection of checksRejections ? rejections.splice(taskStart.rejection) : []) {
+    for (const rejection of checksRejections ? rejections.splice(firstRejection) : []) {
       if (handled.has(rejection.promise)) continue;
-      if (rejection.number >= taskStart.promise) throw rejection.error;
+      if (rejection.number >= firstPromise) throw rejection.error;
       rejections.push(rejection);
     }
     const timer = nextTimer();
@@ -216,9 +204,9 @@ function step(deadline = Infinity, checksRejections = true) {
 // Without a deadline, the caller does not wait. If that is a task, it may yet handle the rejection
 // of a function that has ended here, and would still be running in mongosh.
 function catchUp(deadline) {
-  const checksRejections = deadline !== undefined || taskStart === TOP_LEVEL;
+  const checksRejections = deadline !== undefined || innermost("firstPromise") === frames[0];
   deadline ??= Date.now();
-  if (isInJob) return;
+  if (innermost("isJob")) return;
   within({ due: deadline }, () => {
     while (step(deadline, checksRejections));
   });

@@ -10,11 +10,11 @@ const { exec } = RegExp.prototype;
 let latest = null;
 
 // Only the script's own matches count, and not those within the shell's methods.
-exports.noteRegExpReads = (code, isScriptCaller) => {
+exports.noteRegExpReads = (code) => {
   if (RegExp.prototype.exec !== exec || !READS_MATCH.test(code)) return;
   RegExp.prototype.exec = function (text) {
     const found = exec.call(this, text);
-    if (found && isScriptCaller()) latest = Object.assign([], found);
+    if (found && require("main").isScriptCaller()) latest = Object.assign([], found);
     return found;
   };
 };

@@ -141,6 +141,16 @@ def test_a_drop_does_not_overtake_a_copy(virtual, text, is_piped):
             "(async () => { await 0; (async () => { inner(9); DROP })() })().then(() => COPY)",
             "inner",
         ),
+        (
+            "const f = async () => { inner(9); DROP }\n"
+            "function walk(depth) { if (depth) { [0].forEach(walk); COPY } else f() }; walk(1)",
+            "inner",
+        ),
+        (
+            "const f = async () => { inner(9); DROP }, g = async () => sleep(1)\n"
+            "void (async () => { const first = g(), second = f(); await first; COPY })()",
+            "inner",
+        ),
         ("new Promise(go => { go(); sleep(9); DROP }).then(() => COPY)", "the function that"),
     ],
 )
@@ -187,6 +197,17 @@ def test_timers_run_while_a_pipe_is_open_and_delay_no_statement(server):
             assert process.stdout.readline() == f"{answer}\n"
     late = ("--eval", "late = setTimeout(print, 1e6)", "--eval", "clearTimeout(late); 3")
     assert shell(server.uri, *late).stdout == "3\n"
+
+
+def test_an_optional_final_call_keeps_its_meaning(virtual):
+    calls = (
+        "no?.f(note(0)), a?.f(), a.f?.(), a.g?.(), a?.g?.(), a?.g(), a?.g.f(), a?.['f'](), no?.()"
+    )
+    each = "".join(
+        f"try {{ note([await {one}]) }} catch {{ note(0) }};" for one in calls.split(",")
+    )
+    text = f"var no, a = {{n: 1, f() {{ return this.n }}}}; (async () => {{ {each} sleep(1) }})()"
+    assert virtual.run(text) == [[None], [1], [1], [None], [None], 0, 0, [1], [None]]
 
 
 def test_a_function_that_sleeps_is_otherwise_unchanged(ours, capsys):
