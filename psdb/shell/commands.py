@@ -6,6 +6,7 @@ text that `help` prints.
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
@@ -370,10 +371,4 @@ def format_json(value: Any, indent: int | None = None) -> str:
 
 
 def _printable(text: str) -> str:
-    return "".join(char if char.isprintable() else _escape(char) for char in text)
-
-
-def _escape(char: str) -> str:
-    """A JSON escape has four digits, so a character above U+FFFF needs a surrogate pair."""
-    units = char.encode("utf-16-be", "surrogatepass").hex(" ", 2).split()
-    return "".join(f"\\u{unit}" for unit in units)
+    return "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in text)

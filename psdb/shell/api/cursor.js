@@ -9,6 +9,7 @@ const { settleCall } = require("promises");
 const { refusingMissing } = require("refusals");
 
 const STAGES = { limit: "$limit", projection: "$project", skip: "$skip", sort: "$sort" };
+const SETTERS = "batchSize collation comment hint limit max maxTimeMS min projection skip";
 const NO_VALUE = "a cursor is not a value; call toArray() first";
 const COUNT_OPTION = /^(collation|hint|limit|maxTimeMS|readConcern|readPreference|session|skip)$/;
 
@@ -46,41 +47,24 @@ class Cursor {
     return { ...command, ...size, ...single };
   }
 
+  // These methods have the names of their fields.
+  static {
+    for (const field of SETTERS.split(" ")) {
+      const set = function (value) {
+        return this.#set(field, value);
+      };
+      Object.defineProperty(this.prototype, field, { value: set, writable: true });
+    }
+  }
+
   allowDiskUse(isAllowed = true) {
     return this.#set("allowDiskUse", isAllowed);
   }
   allowPartialResults() {
     return this.#set("allowPartialResults", true);
   }
-  batchSize(size) {
-    return this.#set("batchSize", size);
-  }
-  collation(collation) {
-    return this.#set("collation", collation);
-  }
-  comment(comment) {
-    return this.#set("comment", comment);
-  }
-  hint(index) {
-    return this.#set("hint", index);
-  }
-  limit(count) {
-    return this.#set("limit", count);
-  }
-  max(bound) {
-    return this.#set("max", bound);
-  }
-  maxTimeMS(time) {
-    return this.#set("maxTimeMS", time);
-  }
-  min(bound) {
-    return this.#set("min", bound);
-  }
   noCursorTimeout() {
     return this.#set("noCursorTimeout", true);
-  }
-  projection(fields) {
-    return this.#set("projection", fields);
   }
   readConcern(level) {
     return this.#set("readConcern", { level });
@@ -93,9 +77,6 @@ class Cursor {
   }
   showRecordId() {
     return this.#set("showRecordId", true);
-  }
-  skip(count) {
-    return this.#set("skip", count);
   }
   sort(order, direction) {
     return this.#set("sort", sortOf(order ?? {}, direction));

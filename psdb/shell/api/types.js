@@ -69,7 +69,12 @@ class ObjectId extends BsonValue {
   }
 }
 
-class BoxedNumber extends BsonValue {
+class Boxed extends BsonValue {
+  constructor(value) {
+    super();
+    this.value = value;
+  }
+
   toJSON() {
     return this.value;
   }
@@ -81,17 +86,15 @@ class BoxedNumber extends BsonValue {
   }
 }
 
-class Int32 extends BoxedNumber {
+class Int32 extends Boxed {
   constructor(value) {
-    super();
-    this.value = value | 0;
+    super(value | 0);
   }
 }
 
-class Double extends BoxedNumber {
+class Double extends Boxed {
   constructor(value) {
-    super();
-    this.value = +value;
+    super(+value);
   }
 }
 
@@ -144,7 +147,8 @@ class Long extends BsonValue {
     return new Long(String(text));
   }
   static fromValue(value) {
-    if (typeof value === "number" || value instanceof BoxedNumber) return Long.fromNumber(+value);
+    if (value instanceof Boxed) value = value.value;
+    if (typeof value === "number") return Long.fromNumber(value);
     return new Long(value instanceof Long ? value.toBigInt() : String(value));
   }
   static isLong(value) {
@@ -344,22 +348,7 @@ class BSONRegExp extends BsonValue {
   }
 }
 
-class BSONSymbol extends BsonValue {
-  constructor(value) {
-    super();
-    this.value = value;
-  }
-
-  toJSON() {
-    return this.value;
-  }
-  toString() {
-    return this.value;
-  }
-  valueOf() {
-    return this.value;
-  }
-}
+class BSONSymbol extends Boxed {}
 
 class Code extends BsonValue {
   constructor(code = "", scope = null) {
