@@ -61,9 +61,12 @@ AWAITS = (
     "await Promise.allSettled([\nF(),\n])",
     "await Promise.resolve(F())",
     "await ({run: F})?.run()",
-    "await ({run: F}).run?.().then(() => {})",
+    "await ({run: F}).run?.()",
     "if (await F?.());",
-    "await ({__proto__: {run: F}, async run() { await super.run() }}).run()",
+    (
+        "{ class A { m() { return F() } }; "
+        "await new (class extends A { m() { return super.m() } })().m() }"
+    ),
     "try { await F() } finally { clock.unit = 1 }",
     "for await (const _ of (async function* () { yield await F() })());",
 )

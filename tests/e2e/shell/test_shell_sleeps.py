@@ -142,13 +142,17 @@ def test_a_drop_does_not_overtake_a_copy(virtual, text, is_piped):
             "inner",
         ),
         (
-            "const f = async () => { inner(9); DROP }\n"
-            "function walk(depth) { if (depth) { [0].forEach(walk); COPY } else f() }; walk(1)",
+            (
+                "const f = async () => { inner(9); DROP }\n"
+                "function walk(depth) { if (depth) { [0].forEach(walk); COPY } else f() }; walk(1)"
+            ),
             "inner",
         ),
         (
-            "const f = async () => { inner(9); DROP }, g = async () => sleep(1)\n"
-            "void (async () => { const first = g(), second = f(); await first; COPY })()",
+            (
+                "const f = async () => { inner(9); DROP }, g = async () => sleep(1)\n"
+                "void (async () => { const first = g(), second = f(); await first; COPY })()"
+            ),
             "inner",
         ),
         ("new Promise(go => { go(); sleep(9); DROP }).then(() => COPY)", "the function that"),
