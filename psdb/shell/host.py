@@ -16,7 +16,7 @@ from pymongo.errors import ConnectionFailure, PyMongoError
 
 from psdb.cli.failures import describe
 from psdb.cli.messages import error_summary
-from psdb.shell import files, script
+from psdb.shell import files, pipe, script
 from psdb.shell.commands import COMMANDS, Exit, Notice, Session, UsageError, format_json
 from psdb.shell.driver import Driver
 from psdb.shell.errors import NamedError, UnsupportedError
@@ -105,6 +105,7 @@ _FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
     "environment": _environment,
     "format_decimal": lambda value: f"{value}",
     "from_local_time": lambda time: _time(dates.from_local, int(time)),
+    "has_input": pipe.has_input,
     "instrument": instrument,
     "notify": lambda text: sys.stderr.write(f"{text}\n"),
     "parse_date": lambda text: _time(dates.parse_any, text),

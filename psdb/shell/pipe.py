@@ -19,6 +19,9 @@ from psdb.shell.script import Decoder, Program, UnfinishedError, translate
 
 if sys.platform == "win32":
     import _winapi
+else:
+    import fcntl
+    import termios
 
 _NAME: Final = "stdin"
 _PAUSE_SECONDS: Final = 0.05
@@ -53,6 +56,16 @@ def _read_until_pause() -> tuple[bytes, bool]:
         if _pauses(_PAUSE_SECONDS):
             break
     return b"".join(chunks), bool(chunk)
+
+
+def has_input() -> bool:
+    """Return whether unread text has arrived. The end of the input does not count."""
+    try:
+        if sys.platform == "win32":
+            return bool(_winapi.PeekNamedPipe(_winapi.GetStdHandle(_winapi.STD_INPUT_HANDLE))[0])
+        return any(fcntl.ioctl(sys.stdin, termios.FIONREAD, bytes(4)))
+    except OSError:  # the null device, or a closed pipe
+        return False
 
 
 def _pauses(seconds: float) -> bool:

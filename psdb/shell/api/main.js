@@ -135,7 +135,7 @@ Object.defineProperty(globalThis, "__shell", {
         return void host.call("notify", { text: toText(value) });
       }
       output.show(settle(value), running.display);
-      return isAwaited() && !isOver() ? promises.catchUp(Date.now()) : undefined;
+      return isAwaited() && running.steps ? promises.catchUp(Date.now()) : undefined;
     },
 
     command(name, text) {
@@ -187,7 +187,8 @@ function run({ program, display, showsEach }) {
       running = undefined;
       output.show(evaluate(program, display, showsEach, program.is_part ? WAITS : ENDS), display);
     }
-    promises.catchUp(program?.is_part === false ? Infinity : Date.now());
+    if (!program || (program.is_part && showsEach)) promises.idle();
+    else promises.catchUp(program.is_part ? Date.now() : Infinity);
   } catch (error) {
     exports.fail(error);
     promises.abandon();

@@ -193,6 +193,9 @@ function step(deadline = Infinity, checksRejections = true) {
     if (!timer || timer.due > deadline) return false;
     timers.delete(timer);
     host.call("sleep", { milliseconds: timer.due - Date.now() });
+    if (deadline === Infinity && innermost("isIdle") && host.call("has_input")) {
+      throw overlappingSleep();
+    }
     runJob(timer.run);
     return true;
   } catch (error) {
@@ -211,6 +214,13 @@ function catchUp(deadline) {
     while (step(deadline, checksRejections));
   });
 }
+
+// Run the timers that are due while a pipe is open. No one knows when its next line is due, so a
+// sleep is refused only if that line has arrived, but still before anything overtakes it.
+exports.idle = (deadline = Date.now()) =>
+  within({ isIdle: true }, () => {
+    while (step(deadline));
+  });
 
 const delaysCaller = (time) => frames.some((frame) => frame.due <= time);
 

@@ -203,6 +203,19 @@ def test_timers_run_while_a_pipe_is_open_and_delay_no_statement(server):
     assert shell(server.uri, *late).stdout == "3\n"
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("delay", [0, 100])
+@pytest.mark.parametrize(("line", "code", "rest"), [("", 0, "2\n"), ("print(3)\n", 1, "")])
+def test_a_timer_on_an_open_pipe_may_sleep_until_a_line_arrives(server, delay, line, code, rest):
+    streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with subprocess.Popen([*SHELL, server.uri], text=True, bufsize=1, **streams) as process:
+        late = "function late() { sleep(1); print(1); sleep(2000); print(2) }"
+        process.stdin.write(f"void setTimeout({late}, {delay})\n")
+        assert process.stdout.readline() == "1\n"
+        output, errors = process.communicate(line)
+    assert (process.returncode, output, "make late async" in errors) == (code, rest, bool(code))
+
+
 def test_an_optional_final_call_keeps_its_meaning(virtual):
     calls = (
         "no?.f(note(0)), a?.f(), a.f?.(), a.g?.(), a?.g?.(), a?.g(), a?.g.f(), a?.['f'](), no?.()"
