@@ -24,7 +24,7 @@ HOMONYMS = {
     "privilege actions": """
         psdb_server.auth.data_rules psdb_server.auth.targets psdb_shardsvr.commands.replay.apply_ops
     """,
-    "change events": "psdb.sync.follower psdb_configsvr.foreign.copying",
+    "change events": "psdb.sync.follower psdb.sync.renames psdb_configsvr.foreign.copying",
     "verbs of log entries": """
         psdb.cli.tool_options psdb.recovery.catalog_log psdb_shardsvr.change_streams.events
         psdb.recovery.undo.losses psdb.recovery.undo.selection
