@@ -183,6 +183,9 @@ class _Undo:
                 f"the journal has no such write to {', '.join(options.namespace)} from "
                 f"{options.since} until {self._range.until}; omit --since to list the operations"
             )
+        for name in options.namespace:
+            if not self._losses.has_namespace(name):
+                raise ValueError(f"there is no database or collection {name}; check --namespace")
         say(f"Undoing {self._title()} would have this result:")
         has_work = plan.preview()
         if plan.lacks_history:

@@ -40,12 +40,16 @@ class RawEffect(Struct, gc=False):
     series: bool = False
 
     @property
-    def identity(self) -> bytes:
-        """The sort key of the document's `_id`."""
+    def id(self) -> object:
         text = bytes(self.k or self.o)
         if text.startswith(_EXACT_FORM):
-            return order.key(decode(bson_of(text)).get("_id"))
-        return order.key(from_json({"_id": _parse_id(text).id})["_id"])
+            return decode(bson_of(text)).get("_id")
+        return from_json({"_id": _parse_id(text).id})["_id"]
+
+    @property
+    def identity(self) -> bytes:
+        """The sort key of the document's `_id`."""
+        return order.key(self.id)
 
 
 class _Id(Struct, gc=False, rename={"id": "_id"}):

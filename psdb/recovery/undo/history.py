@@ -17,6 +17,7 @@ from msgspec import msgpack
 from psdb.cli.progress import Progress
 from psdb.recovery.journal_listing import MemberLog
 from psdb.recovery.undo.changes import Changes, Step
+from psdb.recovery.undo.collated_ids import CollatedIds
 from psdb.recovery.undo.entries import Entry
 from psdb.recovery.undo.lineage import Part, is_staging
 from psdb.recovery.undo.mistake import Mistake
@@ -47,9 +48,10 @@ class History:
         identities: Mapping[str, set[bytes]],
         bases: Mapping[MemberLog, Salvage],
         changes: Changes,
+        collated: CollatedIds,
     ) -> None:
         self._mistake, self._identities, self._changes = mistake, identities, changes
-        self._bases, self._lineage = bases, mistake.lineage
+        self._bases, self._lineage, self._collated = bases, mistake.lineage, collated
         self._replay = Replay()
         self._numbers: defaultdict[Part, int] = defaultdict(count().__next__)
         self._wanted = defaultdict(set, {part: set(rids) for part, rids in mistake.records.items()})
@@ -94,13 +96,15 @@ class History:
                 collection = self._lineage.collection(uuid, effect.ns, entry.span.first)
                 part = self._lineage.part(entry.log, uuid, entry.index)
                 is_affected = collection in self._identities and uuid not in mistake.drops
-                wanted = self._wanted[part]
+                wanted, is_collated = self._wanted[part], uuid in self._collated
             if not is_affected:
                 continue
             # A migration can copy a document before the mistake, and commit after it.
             may_matter = is_recent or entry.is_move(effect)
             if is_recent and entry.is_move(effect):
                 self.has_moves = True
+            if is_recent and is_collated and not mistake.selects(entry, position):
+                self._collated.add(collection, entry, position)
             if effect.rid not in wanted:
                 if not may_matter or effect.identity not in self._identities[collection]:
                     continue

@@ -72,6 +72,10 @@ class CatalogEffect(Struct, frozen=True, dict=True):
         return next(iter(self.change))
 
     @property
+    def is_rename(self) -> bool:
+        return self.verb == "renameCollection" or bool(self.moved_to)
+
+    @property
     def new_name(self) -> str:
         return self.moved_to or str(self.change["to"])
 

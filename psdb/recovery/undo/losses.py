@@ -15,14 +15,19 @@ from psdb.recovery.journal_listing import MemberLog
 from psdb.recovery.journals import Source
 from psdb.recovery.times import wall_text
 from psdb.recovery.undo.changes import Change, Changes
+from psdb.recovery.undo.collated_ids import REUSED, CollatedIds
 from psdb.recovery.undo.drops import Drops
 from psdb.recovery.undo.history import History
-from psdb.recovery.undo.lineage import CATALOG_EFFECT, catalog_effects
+from psdb.recovery.undo.lineage import CATALOG_EFFECT, Lineage, catalog_effects
 from psdb.recovery.undo.mistake import Mistake
 from psdb.recovery.undo.selection import TimeRange
+from psdb_base.documents.order import Collation
+from psdb_base.documents.values import Document
 from psdb_store.errors import StorageDamagedError
+from psdb_store.files.document_json import read_document
 from psdb_store.files.inventory import Inventory
 from psdb_store.files.manifest import read_manifest
+from psdb_store.indexes.collations import compile_collation
 from psdb_store.log import history
 from psdb_store.log.segments import START, Position
 from psdb_store.repair.salvage import Salvage
@@ -63,8 +68,9 @@ class Losses:
                 for one in self.dropped
                 if "timeseries" not in (one.options or {})
             }
+            self._collated = CollatedIds(_collations(logs, mistake.lineage))
             self._history = stack.enter_context(
-                closing(History(mistake, identities, bases, changes))
+                closing(History(mistake, identities, bases, changes, self._collated))
             )
             for log in logs if identities else ():
                 self._history.read(log, log.lines())
@@ -98,6 +104,8 @@ class Losses:
             first = change.steps[0]
             if any(name != first.log and first.write.at < at for name, at in horizons):
                 change.obstacle = _TRIMMED
+            elif self._collated.is_reused(change):
+                change.obstacle = REUSED
             yield change
 
     def catch_up(self, sources: Mapping[str, Source], progress: Progress) -> bool:
@@ -125,6 +133,13 @@ class Losses:
         is_continued_by = self._mistake.is_continued_by
         return any(is_continued_by(log, line) for log in self._logs for line in log.later_lines())
 
+    def has_namespace(self, name: str) -> bool:
+        """Return whether a database or collection exists, or has existed within the journals."""
+        known = {one.effect.ns for one in self._mistake.lineage.effects}
+        known.update(one.new_name for one in self._mistake.lineage.effects if one.is_rename)
+        known.update(row["ns"] for log in self._logs for row in _stored(log.source))
+        return any(name in (ns, ns.partition(".")[0]) for ns in known)
+
     def _trimmed_transactions(self) -> set[str]:
         """Return the transactions of which some shard may have trimmed a part."""
         shards = (at for log, (at, _) in self._horizons.items() if not log.source.is_config_server)
@@ -148,7 +163,7 @@ class Losses:
             log
             for log in self._logs
             if (has_moved and not log.source.is_config_server)
-            or any(map(is_affected, _stored_names(log.source)))
+            or any(is_affected(row["ns"]) for row in _stored(log.source))
         }
 
     def _lacks_beginning(self, log: MemberLog) -> bool:
@@ -168,8 +183,23 @@ def read_backup(directory: str | None) -> list[Inventory]:
     return [backup_files.read_member(Path(directory), index, one) for one in index.members]
 
 
-def _stored_names(source: Source) -> list[str]:
-    return [row["ns"] for row in read_manifest(source.disk, source.path)["collections"]]
+def _stored(source: Source) -> list[Document]:
+    """Return the collections of a member's last checkpoint."""
+    return list(read_manifest(source.disk, source.path)["collections"])
+
+
+def _collations(logs: Sequence[MemberLog], lineage: Lineage) -> dict[bytes, Collation]:
+    """Return the default collations, by the UUID of their collection."""
+    rows = (row for log in logs for row in _stored(log.source))
+    options = {bytes.fromhex(row["uuid"]): read_document(row["options"])[1] for row in rows}
+    options |= {
+        one.effect.uuid: one.change["options"] for one in lineage.effects if one.verb == "create"
+    }
+    return {
+        uuid: collation
+        for uuid, own in options.items()
+        if (collation := compile_collation(own.get("collation"))) is not None
+    }
 
 
 def _later_lines(log: MemberLog, source: Source) -> Iterator[bytes]:

@@ -14,11 +14,12 @@ from psdb.recovery.undo.lineage import (
     Lineage,
     Part,
     catalog_effects,
+    is_staging,
     is_temporary,
 )
 from psdb.recovery.undo.selection import OneCommand, Selection, TimeRange, digest_of
 from psdb_base.collection_definitions import is_copied
-from psdb_server.arguments.namespaces import OUT_PREFIX
+from psdb_server.arguments.namespaces import OUT_PREFIX, RENAME_SUFFIX
 from psdb_store.log import commands
 from psdb_store.log.history import entry_times
 from psdb_store.log.spans import span_of
@@ -90,14 +91,34 @@ class Mistake:
 
     def drops_in_range(self) -> list[CatalogEffect]:
         """Return the drops of collections and indexes in a range that is not narrowed."""
+        return [
+            one
+            for one in self._catalog_changes_in_range()
+            if not (one.is_rename or is_temporary(one.effect.ns))
+            if one.verb == "dropIndexes" or self.lineage.is_drop(one)
+        ]
+
+    def renames_in_range(self) -> dict[str, CatalogEffect]:
+        """Return the first such rename of each collection, by its present name.
+
+        That includes the publication of the result of `$out`, but not that of an undo.
+        """
+        found: dict[str, CatalogEffect] = {}
+        for one in self._catalog_changes_in_range():
+            ns = one.effect.ns
+            if one.is_rename and not (is_staging(ns) or ns.endswith(RENAME_SUFFIX)):
+                found.setdefault(self.lineage.present_name(one.new_name, one.at + 1), one)
+        return found
+
+    def _catalog_changes_in_range(self) -> list[CatalogEffect]:
         if not isinstance(chosen := self.selection, TimeRange) or chosen.kinds:
             return []
         return [
             one
             for one in self.lineage.effects
-            if chosen.has_time(one.at, one.wall_ms) and chosen.has_namespace(one.effect.ns)
-            if not (one.is_automatic or one.moved_to or is_temporary(one.effect.ns))
-            if one.verb == "dropIndexes" or self.lineage.is_drop(one)
+            if chosen.has_time(one.at, one.wall_ms) and not one.is_automatic
+            if chosen.has_namespace(one.effect.ns)
+            or (one.is_rename and chosen.has_namespace(one.new_name))
         ]
 
     def _may_select(self, line: bytes) -> bool:

@@ -13,7 +13,7 @@ from psdb.cli.progress import Progress
 from psdb.recovery.times import cluster_text
 from psdb.recovery.undo import paths, targets
 from psdb.recovery.undo.definitions import Completion
-from psdb.recovery.undo.lineage import CatalogEffect, is_staging
+from psdb.recovery.undo.lineage import CatalogEffect, is_staging, is_temporary
 from psdb.recovery.undo.losses import Losses
 from psdb.recovery.undo.mistake import Mistake
 from psdb.recovery.undo.rebuilding import rebuildings
@@ -60,6 +60,7 @@ class Plan:
             for one in mistake.drops_in_range()
             if not self._has_returned(one)
         ]
+        self._unreversed += _unreversed_renames(mistake)
         self.total = 0
         self.lacks_history = losses.is_partial or bool(losses.unknown)
         self.lacks_history |= any(one.options is None for one in losses.dropped)
@@ -130,3 +131,17 @@ class Plan:
             if losses.has_continued():
                 report.fail("The command was still running. Repeat the undo when it has ended.")
         return report
+
+
+def _unreversed_renames(mistake: Mistake) -> list[str]:
+    """Describe the collections that a range has left under another name, unless they are gone."""
+    found = []
+    for name, one in mistake.renames_in_range().items():
+        former, at = one.effect.ns, cluster_text(one.at)
+        if name != former and not is_staging(name):
+            found.append(
+                f"{name} is the result of a $out at {at}, which a range does not reverse"
+                if is_temporary(former)
+                else f"{name} was {former} until {at}, and a range does not reverse a rename"
+            )
+    return found

@@ -4,7 +4,7 @@ Present values cannot decide it: a value may have changed and changed back, and 
 may have been inserted and deleted again. The rule therefore follows the history of each path.
 
 1. A path has a stack of the writes that changed it. The write of an undo pops those that it has
-   reversed, and is not pushed itself.
+   reversed, and is not pushed itself. An undo of that write returns them.
 2. A write that remains, and is not selected, conflicts with an earlier selected write of the same
    path, of one within it, or of one that contains it. An insert or delete changes every path.
 3. Without a conflict, each path gets the value that it had before the selected writes that remain.
@@ -70,6 +70,14 @@ class _Edit(NamedTuple):
         return self.step is not None and self.step.is_selected
 
 
+class _Undone(NamedTuple):
+    """The edits of one path that the step of an undo, at a position, has reversed."""
+
+    position: int
+    step: Step
+    edits: list[_Edit]
+
+
 def reverse(change: Change, candidates: Sequence[bytes], ignored: Collection[Path]) -> Reversal:
     """Apply the rule, given the documents that have the `_id` now. Each shard may have one.
 
@@ -111,12 +119,20 @@ def _stacks(
     """Return the edits of each path that no undo has reversed, and all its selected edits."""
     stacks: defaultdict[Path, list[_Edit]] = defaultdict(list)
     selected: defaultdict[Path, list[_Edit]] = defaultdict(list)
+    undone: defaultdict[Path, list[_Undone]] = defaultdict(list)
     for position, (step, differences) in enumerate(_writes(change, present)):
-        popped = _pop_reversed(stacks, step.mark, differences) if step and step.mark else ()
+        settled: set[Path] = set()
+        if step and step.mark:
+            for path, edits in _pop_reversed(stacks, step.mark, differences).items():
+                undone[path].append(_Undone(position, step, edits))
+                settled.add(path)
+            for path in differences.keys() - settled:
+                if _reinstate(stacks[path], undone[path], step.mark, differences[path][1]):
+                    settled.add(path)
         for path, (old, new) in differences.items():
             if not _is_within(path, ignored):
                 edit = _Edit(position, step, old, new)
-                if path not in popped:
+                if path not in settled:
                     stacks[path].append(edit)
                 if edit.is_selected:
                     selected[path].append(edit)
@@ -147,12 +163,12 @@ def _writes(change: Change, present: bytes | None) -> Iterator[tuple[Step | None
 
 def _pop_reversed(
     stacks: dict[Path, list[_Edit]], mark: str, differences: Differences
-) -> set[Path]:
-    """Remove the edits that the write of an undo has reversed, and return their paths.
+) -> dict[Path, list[_Edit]]:
+    """Remove the edits that the write of an undo has reversed, and return them.
 
     They are the latest ones, belong to its selection, and began with the value that it has left.
     """
-    selection, popped = parse_mark(mark), set()
+    selection, popped = parse_mark(mark), {}
     for path, stack in stacks.items():
         if not stack:
             continue
@@ -162,9 +178,19 @@ def _pop_reversed(
                 break
             kept = depth if stack[depth].old == value else kept
         if kept < len(stack):
-            del stack[kept:]
-            popped.add(path)
+            stack[:], popped[path] = stack[:kept], stack[kept:]
     return popped
+
+
+def _reinstate(stack: list[_Edit], undone: list[_Undone], mark: str, value: bytes) -> bool:
+    """Return whether an undo has reversed the latest undo of a path, and push its edits if so."""
+    if not undone or (stack and stack[-1].position > undone[-1].position):
+        return False
+    _, step, edits = undone[-1]
+    if edits[-1].new != value or not parse_mark(mark).includes(step.write):
+        return False
+    stack += undone.pop().edits
+    return True
 
 
 def _conflicts(stacks: dict[Path, list[_Edit]], selected: dict[Path, list[_Edit]]) -> set[Path]:

@@ -175,6 +175,84 @@ def test_a_range_does_not_pass_over_a_drop(site, db):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("to_database", [False, True])
+def test_a_range_does_not_pass_over_a_rename(site, db, to_database):
+    def rename(old, new):
+        site.client.admin.command("renameCollection", old.full_name, to=new.full_name)
+
+    old = site.new_database().old if to_database else db.old
+    db.o.insert_one({"_id": 1})
+    if site.topology == "two shards":
+        primary = site.client.config.databases.find_one(db.name)["primary"]
+        site.client.admin.command("enableSharding", old.database.name, primaryShard=primary)
+    since = moment()
+    rename(db.o, old)
+    db.o.insert_one({"_id": 2})
+    selection = f"--since={since}", f"--until={moment()}", f"--namespace={db.name}.o"
+    site.undone_but(f"{old.full_name} was {db.name}.o", *selection)
+    db.o.rename("emptied")
+    rename(old, db.o)
+    site.undone(*selection)
+    assert list(db.o.find()) == [{"_id": 1}]
+
+
+@pytest.mark.long
+def test_a_range_does_not_pass_over_the_result_of_out(site, db):
+    db.o.insert_one({})
+    since = moment()
+    db.o.aggregate([{"$out": "copy"}])
+    db.o.delete_one({})
+    selection = f"--since={since}", f"--until={moment()}", f"--namespace={db.name}"
+    site.undone_but(f"{db.name}.copy is the result of a $out", *selection)
+    db["copy"].drop()
+    site.undone(*selection)
+
+
+@pytest.mark.long
+def test_a_range_refuses_a_misspelled_namespace(site, db):
+    db.unwritten.insert_one({})
+    selection = f"--since={moment()}", f"--namespace={db.name}.o"
+    db.o.insert_one({})
+    site.undone_but(f"collection {db.name}.typo;", *selection, f"--namespace={db.name}.typo")
+    assert len(stored(db.o)) == 1
+    site.undone(*selection, f"--namespace={db.name}.unwritten")
+
+
+@pytest.mark.long
+def test_a_later_write_conflicts_under_the_collation(site, db):
+    db.create_collection("o", collation={"locale": "en", "strength": 2})
+    db.o.insert_many({"_id": name} for name in ("ann", "bob", "eve"))
+    site.client.admin.command("fsync")
+    since = moment()
+    db.o.delete_many({})
+    db.o.insert_one({"_id": "Eve"})
+    selection = f"--since={since}", f"--until={moment()}", f"--namespace={db.name}"
+    db.o.insert_one({"_id": "Ann"})
+    db.o.delete_one({"_id": "ann"})
+    for _ in range(2):
+        site.undone_but("1 document left alone (an equal _id", *selection)
+        assert sorted(one["_id"] for one in db.o.find()) == ["bob", "eve"]
+
+
+@pytest.mark.long
+def test_a_mistake_can_be_undone_again_after_its_undo_was_undone(site, db):
+    db.o.insert_many({"_id": n, "v": 0} for n in range(3))
+    for field, mistake in (("w", {"$set": {"v": 1}}), ("x", {"$unset": {"v": 1}})):
+        db.o.update_many({}, mistake)
+        name = site.last(db)
+        site.undone(name)
+        site.undone(site.last(db))
+        db.o.update_one({"_id": 1}, {"$set": {field: 1}})
+        site.undone(name)
+        assert db.o.distinct("v") == [0]
+    site.undone(site.last(db))
+    for value in ({"$set": {"v": 5}}, {"$unset": {"v": 1}}):
+        db.o.update_one({"_id": 1}, value)
+    site.undone_but("1 document left alone (changed since)", name)
+    assert list(db.o.find({"_id": 1})) == [{"_id": 1, "w": 1, "x": 1}]
+
+
+@pytest.mark.long
 def test_a_later_write_is_followed_through_a_rebuilding_and_a_rename(site, db):
     other = site.new_database()
     for one in (db, other):
