@@ -18,6 +18,7 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers import resume_tokens
+from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import yield_point
 from psdb_configsvr.catalog import engines, routing
 from psdb_configsvr.catalog.context import ClusterContext
@@ -101,7 +102,8 @@ class ForeignMove(Coordinator[ClusterContext]):
         for lsid, number, last in reply.get("executed", ()):
             await storage.engine.throttle()
             run = {"first": 0, "last": last, "result": {"n": 0, "nModified": 0}}
-            store_session(storage, {"lsid": lsid, "txnNumber": number, "statements": [run]})
+            session = SessionId.read(lsid).before_move.value
+            store_session(storage, {"lsid": session, "txnNumber": number, "statements": [run]})
             await yield_point()
 
     async def _commit(self) -> None:

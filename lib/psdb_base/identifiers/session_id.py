@@ -70,6 +70,14 @@ class SessionId(NamedTuple):
         """The compact form for internal documents: the UUID if `is_plain`, else `document`."""
         return Binary(self.id, UUID_SUBTYPE) if self.is_plain else self.document
 
+    @property
+    def before_move(self) -> SessionId:
+        """The id under which config servers record this session's writes to a moved database.
+
+        They can also be a shard, which would skip a statement that was recorded under the real id.
+        """
+        return self._replace(id=sha256(b"before move" + self.id).digest()[: len(self.id)])
+
     @classmethod
     def read(cls, value: Any) -> SessionId:
         """Parse the output of `document` or `value`, or a client's `lsid`."""

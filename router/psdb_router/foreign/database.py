@@ -20,6 +20,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.session_id import SessionId
 from psdb_router.config_servers import ConfigServers
 from psdb_router.foreign import translation
 from psdb_router.foreign.change_streams import truncate_batch
@@ -120,6 +121,8 @@ class ForeignDatabase(ForeignChannel):
         self._may_be_blocked = False
         self._ending_streams: set[int] = set()
         """The change stream cursors that have been read since the database moved away."""
+        self._later_writes: dict[SessionId, int] = {}
+        """For each session, a `txnNumber` above which no write can have preceded the move."""
 
     async def run(
         self, connection: Connection, body: Document, sequences: list[tuple[str, list[bytes]]]
@@ -197,9 +200,29 @@ class ForeignDatabase(ForeignChannel):
         A replica set detects its own retries, but not those of writes before the database's move.
         Their records are on the config servers too, and matter until their sessions expire.
         """
-        is_set = self._engine["replicaSet"]
-        if "txnNumber" not in body or (is_set and not self._has_just_moved()):
+        if "txnNumber" not in body:
             return
+        if self._has_just_moved():
+            await self._reject_retry_across_move(body)
+        else:
+            self._later_writes.clear()
+        if not self._engine["replicaSet"] and not await self._claim(body["lsid"], body):
+            raise self._repeated("no retryable writes")
+
+    async def _reject_retry_across_move(self, body: Document) -> None:
+        session, number = SessionId.read(body["lsid"]), body["txnNumber"]
+        if number > self._later_writes.get(session, number):
+            return
+        try:
+            await self._claim(session.before_move.document, body)
+        except MongoError as error:
+            if error.code != Code.INCOMPLETE_TRANSACTION_HISTORY:  # the record is not a claim's
+                raise
+            raise self._repeated("no record of writes before the move") from None
+        self._later_writes[session] = number
+
+    async def _claim(self, lsid: Document, body: Document) -> bool:
+        """Record an attempt at a write in a session, and return whether it is the first."""
         attempt = Int64(self._random.below(2**62))
         claim = {
             "findAndModify": "externalWrites",
@@ -207,25 +230,21 @@ class ForeignDatabase(ForeignChannel):
             "update": {"$set": {"attempt": attempt}},
             "upsert": True,
             "new": True,
-            "lsid": body["lsid"],
+            "lsid": lsid,
             "txnNumber": body["txnNumber"],
             "stmtId": (body.get("stmtIds") or [body.get("stmtId", 0)])[0],
             "writeConcern": {"w": "majority"},
         }
-        lack = "no record of writes before the move" if is_set else "no retryable writes"
-        repeated = MongoError(
+        reply = await self._config.from_primary("config", claim)
+        if error := reply.get("writeConcernError"):
+            raise MongoError(error["code"], error["errmsg"])
+        return bool(reply["value"]["attempt"] == attempt)
+
+    def _repeated(self, lack: str) -> MongoError:
+        return MongoError(
             Code.INCOMPLETE_TRANSACTION_HISTORY,
             f"shard {self.shard} has {lack}: the first attempt at this write may have taken effect",
         )
-        try:
-            reply = await self._config.from_primary("config", claim)
-        except MongoError as error:
-            raise (repeated if error.code == repeated.code else error) from None
-        if error_document := reply.get("writeConcernError"):
-            raise MongoError(error_document["code"], error_document["errmsg"])
-        first = reply["value"]
-        if first["_id"] != self.shard or not (is_set or first["attempt"] == attempt):
-            raise repeated
 
     def _has_just_moved(self) -> bool:
         age_seconds = self._wall_ms() // 1000 - self.version["timestamp"].time
