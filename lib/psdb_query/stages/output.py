@@ -18,6 +18,7 @@ from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import split_path
+from psdb_query.stages.encoding import encode_result
 from psdb_query.stages.foreign import output_namespace
 from psdb_query.stages.joins.lookup import compile_let
 from psdb_query.stages.model import BATCH_DOCUMENTS, EVERYTHING, Run, Stage, StageContext
@@ -58,15 +59,18 @@ class _WriteBatch:
         self._documents: deque[bytes] = deque()
         self._variables: deque[bytes] = deque()
         self._size_bytes = 0
+        # MongoDB limits the size of a document only if its statement can store it.
+        is_stored = target.pipeline is None or target.when_not_matched == "insert"
+        self._encode = encode_result if is_stored else bson_codec.encode
 
     @pausable
     async def add(self, batch: Batch) -> None:
-        """Add documents, and write whenever they do not fit. Raises if one has no valid key."""
+        """Add documents, and write whenever they do not fit. Raises for an invalid document."""
         for doc in paced(batch, 8):
             if "_id" not in doc and "_id" in self._key.fields:
                 doc = {"_id": self._ports.new_object_id(), **doc}
             self._key.of(doc)
-            raw, values = bson_codec.encode(doc), self._target.variables(doc, self._env)
+            raw, values = self._encode(doc), self._target.variables(doc, self._env)
             variables = bson_codec.encode(values) if values else b""
             size = len(raw) + len(variables)
             is_full = len(self._documents) == WRITE_BATCH_COUNT_MAX

@@ -209,6 +209,17 @@ def test_a_failing_merge_of_one_batch_writes_nothing(own: Any, last: list[Doc]) 
 
 
 @pytest.mark.long
+def test_an_oversized_result_prevents_the_writes_of_its_batch(member_db: Any) -> None:
+    member_db.c.insert_many([{"text": "x"}, {"text": "x" * 9_000_000}])
+    stages = [{"$set": {"copy": "$text"}}, {"$merge": "t"}]
+    assert code_of(member_db.c.aggregate, stages) == 10334
+    assert member_db.t.count_documents({}) == 0
+    update = {"let": {"n": 1}, "whenMatched": [{"$set": {"n": "$$n"}}], "whenNotMatched": "fail"}
+    member_db.c.aggregate([stages[0], {"$merge": {"into": "c", **update}}])
+    assert member_db.c.count_documents({"n": 1}) == 2
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text_bytes", "failing", "written"),
     [(0, 100_000, 0), (0, 100_001, 100_000), (1_000_000, 16, 0), (1_000_000, 39, 32)],

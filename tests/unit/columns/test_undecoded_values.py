@@ -205,6 +205,20 @@ def test_a_few_rows_do_not_retain_the_columns_of_all_batches(spec):
     assert asyncio.run(count()) == (200 if "$sample" in spec[-1] else 1)
 
 
+def test_a_small_sample_decodes_few_documents_without_disk_use(decoded):
+    pipeline = compile_pipeline([{"$sample": {"size": 5}}], CTX, database="db", collection="c")
+
+    async def source():
+        yield stored_batch([{"_id": n} for n in range(1000)])
+
+    async def count():
+        run = Run(World(), make_env(NOW), allow_disk_use=False)
+        return sum([len(batch) async for batch in ColumnPipeline(pipeline).run(source(), run)])
+
+    assert asyncio.run(count()) == 5
+    assert sum(decoded) <= 15
+
+
 def test_a_small_sample_of_computed_documents_decodes_few(decoded):
     spec = [{"$set": {"n": {"$add": ["$_id", 1]}}}, {"$sample": {"size": 5}}]
     sample = results(spec, [{"_id": n} for n in range(3000)], vectorized=True, size=1000)

@@ -133,10 +133,11 @@ class Sample(ColumnStage[SampleStage]):
 
     def _fits(self, first: Column, run: Run) -> bool:
         """Return whether the sample needs neither the spill nor the memory error of row code."""
-        if not run.allow_disk_use:
-            return False
-        if first.heap.is_stored:  # only references to the records are kept
+        is_stored = first.heap.is_stored
+        if is_stored and run.allow_disk_use:  # only references to the records are kept
             return True
+        if not (is_stored or run.allow_disk_use):  # later rows may be larger, and must then fail
+            return False
         some = self.needs.documents(first.take(slice(0, _MEASURED_ROWS)))
         return run.size_of(some) * self.stage.size <= run.sort_buffer_bytes * len(some)
 
