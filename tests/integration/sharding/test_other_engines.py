@@ -497,3 +497,45 @@ def test_only_a_user_or_the_files_give_a_backup_with_a_shards_password(engine, t
         assert backup("opened", "--dbpath", str(data)) == 0
     with Server.up(data, "--auth") as server:
         assert backup("secured", "--uri", server.uri.replace("//", "//ada:p@")) == 0
+
+
+@pytest.mark.long
+def test_a_move_to_the_engine_does_not_skip_a_statement_on_the_config_shard(tmp_path):
+    with Standalone() as far, Server.up(tmp_path) as server, MongoClient(server.uri) as client:
+        admin = client.admin.command
+        admin("addShard", far.members[0], name="far", foreign=True)
+        admin("transitionFromDedicatedConfigServer")
+        for db, shard in {"here": "config", "there": "shard0", "moved": "shard0"}.items():
+            admin("enableSharding", db, primaryShard=shard)
+            client[db].c.insert_one({"_id": 0})
+        command = {
+            "bulkWrite": 1,
+            "ops": [{"insert": n, "document": {"_id": n, "is_new": True}} for n in range(2)],
+            "nsInfo": [{"ns": "here.c"}, {"ns": "there.c"}],
+            "ordered": False,
+            "lsid": {"id": Binary.from_uuid(uuid4())},
+            "txnNumber": Int64(1),
+        }
+        with ExactClient(server.port) as exact:
+            assert decode(exact.exchange("admin", command))["nErrors"] == 1
+            client.here.c.delete_one({})
+            admin("movePrimary", "moved", to="far")
+            assert decode(exact.exchange("admin", command))["nErrors"] == 0
+        assert list(client.here.c.find()) == [{"_id": 0, "is_new": True}]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_saved", [False, True])
+def test_a_backup_lacks_the_password_of_a_removed_shard(is_saved, tmp_path):
+    with Standalone() as far, Server.up(tmp_path / "data") as server:
+        far.client().admin.command("createUser", "saved", pwd="hunter2", roles=["root"])
+        with MongoClient(server.uri) as client:
+            admin = client.admin.command
+            admin("addShard", far.members[0], name="far", foreign=True, user="saved", pwd="hunter2")
+            if is_saved:  # the refused backup has run a checkpoint
+                assert main(["backup", str(tmp_path / "refused"), "--uri", server.uri]) != 0
+            wait_until(lambda: admin("removeShard", "far")["state"] == "completed")
+        assert main(["backup", str(tmp_path / "backup"), "--uri", server.uri]) == 0
+    files = [path for path in (tmp_path / "backup").rglob("*") if path.is_file()]
+    assert [path for path in files if b"hunter2" in path.read_bytes()] == []
+    assert main(["restore", str(tmp_path / "backup"), "--dbpath", str(tmp_path / "new")]) == 0

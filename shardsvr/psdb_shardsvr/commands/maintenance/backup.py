@@ -18,6 +18,7 @@ from psdb_shardsvr.member import Member
 from psdb_store import own_indexes
 from psdb_store.files import manifest as manifests
 from psdb_store.files import secured_mark, snapshot
+from psdb_store.records.collection import Collection
 from psdb_world.hybrid_clock import timestamp_to_int
 
 
@@ -25,7 +26,7 @@ async def begin(request: Request[Member]) -> Reply:
     """Pin the files. A member that heals takes no log, and so needs a new checkpoint."""
     member = request.node
     engine = member.engine
-    has_password = _has_password(member)
+    has_password = await _has_password(member)
     if has_password and not (member.enforces_auth or request.is_from_server):  # a router decides
         raise exposed_password()
     if request.target != snapshot.WITH_LOG:
@@ -50,11 +51,24 @@ async def begin(request: Request[Member]) -> Reply:
     }
 
 
-def _has_password(member: Member) -> bool:
-    """Return whether a member's files have the password of an external shard."""
-    logins = member.engine.collection("config", LOGINS)
-    records = () if logins is None else logins.scan(None, logins.count)
-    return any("pwd" in record.document()["login"] for record in records)
+async def _has_password(member: Member) -> bool:
+    """Return whether a backup could contain the password of an external shard.
+
+    A removed login remains in the log and in the data file, so an open server first erases it.
+    """
+    engine = member.engine
+    if (logins := engine.collection("config", LOGINS)) is None:
+        return False
+    if not member.enforces_auth:
+        await engine.checkpoint()
+        if _has_old_versions(logins):
+            await engine.compact(logins)
+    current = (record.document()["login"] for record in logins.scan(None, logins.count))
+    return _has_old_versions(logins) or any("pwd" in login for login in current)
+
+
+def _has_old_versions(collection: Collection) -> bool:
+    return collection.data is not None and collection.data.garbage_bytes > 0
 
 
 async def cut(request: Request[Member]) -> Reply:
