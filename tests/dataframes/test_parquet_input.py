@@ -22,7 +22,7 @@ from pyarrow import parquet
 from dataframes.libraries import written
 from psdb.tools.transfer.errors import TransferError
 from support.export_kit import psdb, run
-from support.memory_kit import peak_of_import
+from support.import_memory import peak_of_import
 from support.merge_kit import store
 from support.transfer_kit import check, read, same_bson
 

@@ -16,7 +16,7 @@ from xlsxwriter import Workbook
 
 from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.extended_json import reader as json_reader
-from support.memory_kit import peak_of_import
+from support.import_memory import peak_of_import
 from support.transfer_kit import check, export, read, same_bson, xls
 
 
