@@ -425,7 +425,8 @@ def test_a_shard_that_another_cluster_has_removed_is_added_unless_it_is_too_old(
         c.insert_many({"_id": n} for n in range(2000))
         cursor = c.find().sort("_id").batch_size(2)
         next(cursor)
-        assert "another cluster" in ask(new, {"addShard": hosts["b"]}, check=False)["errmsg"]
+        reason = "another cluster" if version == LATEST else UPGRADE_PATH
+        assert reason in ask(new, {"addShard": hosts["b"]}, check=False)["errmsg"]
         wait_until(lambda: ask(old, {"removeShard": "b"})["state"] == "completed", seconds=60)
         reply = ask(new, {"addShard": hosts["b"]}, check=False)
         if version == LATEST:
