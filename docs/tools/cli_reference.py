@@ -6,7 +6,7 @@ import argparse
 from collections.abc import Iterable
 from typing import Final
 
-from psdb.cli.options import build_parser
+from psdb.launch.options.parsing import build_parser
 
 # argparse has no public interface for listing the arguments of a parser.
 # ruff: noqa: SLF001

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from itertools import groupby
 from typing import Final
 
-from psdb.cli import mongodb_options
-from psdb.cli.mongodb_options import Option
+from psdb.launch.options import mongodb_options
+from psdb.launch.options.mongodb_options import Option
 from psdb_server import mongodb_parameters
 
 HEAD: Final = """# Options of `mongod`

@@ -14,13 +14,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from psdb import recovery, tools
-from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
+from psdb import recovery
 from psdb.launch.imports import importing_server, prepare_transfer
+from psdb.terminal.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
 from psdb_base import optional
 
 if TYPE_CHECKING:
-    from psdb.launch.shape import Shape
+    from psdb.directory.shape import Shape
 
 _TRANSFERS: Final = ("backup", "export", "import", "restore", "undo")
 
@@ -36,8 +36,8 @@ def main(argv: list[str] | None = None) -> int:
     is_transfer_process = argv is None and any(word in _TRANSFERS for word in arguments[:1])
     if is_transfer_process:
         prepare_transfer()
-    from psdb.cli import failures, passwords, server_options
-    from psdb.cli import options as parsing
+    from psdb.launch.options import parsing, server_options
+    from psdb.terminal import failures, passwords
 
     if not arguments:
         parsing.build_parser().print_help(sys.stderr)
@@ -68,7 +68,7 @@ def _exit_at_once(code: int) -> None:
 def _stored_shape(dbpath: Path) -> Shape | None:
 
     with importing_server():
-        from psdb.launch.layout import stored_shape
+        from psdb.directory.layout import stored_shape
 
     return stored_shape(dbpath)
 
@@ -81,14 +81,18 @@ def _use_utf_8() -> None:
 
 
 def _dispatch_tool(options: argparse.Namespace) -> int:
-    tools.connecting.set_client_options(options)
+    from psdb.client import connecting
+
+    connecting.set_client_options(options)
     if options.command in ("backup", "journal", "repair", "restore", "undo"):
         return _run_recovery_tool(options)
     run = _run_data_tool if options.command in ("export", "import", "sync") else _run_admin_tool
     if getattr(options, "served_directory", None) is None or getattr(options, "dry_run", False):
         return run(options)
     optional.warn_if_absent("icu")
-    with tools.directories.serving(options):
+    from psdb.embedded.serving import serving
+
+    with serving(options):
         return run(options)
 
 
@@ -97,11 +101,12 @@ def run_server(options: argparse.Namespace, argv: list[str], command: list[str])
 
     `getCmdLineOpts` shows `argv`. `command` is the main module with its arguments.
     """
-    from psdb.cli import failures, passwords
-    from psdb.cli import options as parsing
+    from psdb.launch.options import parsing
+    from psdb.terminal import failures, passwords
 
     with importing_server():
-        from psdb.launch import daemon, data_directory, first_user, secured_directory
+        from psdb.directory import data_directory, secured_directory
+        from psdb.launch import daemon, first_user
 
     if options.shutdown:
         return daemon.shut_down(Path(options.dbpath))
@@ -137,7 +142,7 @@ def run_server(options: argparse.Namespace, argv: list[str], command: list[str])
 
 
 def _repair_dbpath(options: argparse.Namespace) -> int:
-    from psdb.launch import data_directory
+    from psdb.directory import data_directory
 
     dbpath = Path(options.dbpath)
     data_directory.check_readable(dbpath)
@@ -147,9 +152,13 @@ def _repair_dbpath(options: argparse.Namespace) -> int:
 
 def _run_admin_tool(options: argparse.Namespace) -> int:
     if options.command == "ping":
-        return tools.ping.ping(options.addresses, options.timeout, ready=options.ready)
+        from psdb.commands.ping import ping
+
+        return ping(options.addresses, options.timeout, ready=options.ready)
     if options.command == "status":
-        return tools.status.show(
+        from psdb.status.rendering import show
+
+        return show(
             options.addresses,
             as_json=options.json,
             watch_seconds=options.watch,
@@ -162,15 +171,17 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
 
         return run_shell(options)
     if options.command == "dashboard":
-        from psdb.dashboard.command import run as run_dashboard
+        from psdb.commands.dashboard import run as run_dashboard
 
         return run_dashboard(options)
     if options.command == "compat":
-        from psdb.compat.command import run as run_compat
+        from psdb.commands.compat import run as run_compat
 
         return run_compat(options)
     if options.command == "initiate":
-        return tools.initiate.initiate(
+        from psdb.commands.initiate import initiate
+
+        return initiate(
             options.configdb, options.shards, options.router, options.timeout, options.keyFile
         )
     if options.command == "scale":
@@ -181,7 +192,7 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
         from psdb.mongod.link import link
 
         return link(Path(options.directory))
-    from psdb.testserver.command import run as run_test_server
+    from psdb.commands.testserver import run as run_test_server
 
     return run_test_server(options, main)
 
@@ -195,14 +206,14 @@ def _run_recovery_tool(options: argparse.Namespace) -> int:
             skips_external=options.skipExternalShards,
         )
     if options.command == "restore":
-        placement = recovery.new_cluster.Placement(
-            options.address, options.port, options.externalShard
-        )
+        from psdb.directory.new_cluster import Placement
+
+        placement = Placement(options.address, options.port, options.externalShard)
         return recovery.restore.restore(
             options.directory, options.dbpath, options.replayFrom, options.until, placement
         )
     if options.command == "undo":
-        return recovery.undo.command.run(options)
+        return recovery.undo.procedure.run(options)
     if options.command == "journal":
         listing = recovery.journal_listing
         wanted = listing.Filter(options.operation, options.namespace, options.minDocuments)
@@ -214,10 +225,10 @@ def _run_recovery_tool(options: argparse.Namespace) -> int:
 
 def _run_data_tool(options: argparse.Namespace) -> int:
     if options.command in ("export", "import"):
-        from psdb.tools.transfer.commands import run as run_transfer
+        from psdb.commands.import_ import run as run_transfer
 
         return run_transfer(options)
-    from psdb.sync.command import run as run_sync
+    from psdb.sync.actions import run as run_sync
 
     return run_sync(options)
 

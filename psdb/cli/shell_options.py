@@ -6,10 +6,10 @@ import argparse
 from typing import Final
 from urllib.parse import urlencode
 
-from psdb.cli import argument_types as types
-from psdb.cli.tls_options import add_tool_flags
 from psdb.cli.transfer_options import add_dbpath
-from psdb.tools.addresses import Addresses, addresses_of
+from psdb.client.addresses import Addresses, addresses_of
+from psdb.launch.options.tls_options import add_tool_flags
+from psdb.terminal import argument_types as types
 from psdb_base.identifiers.addresses import join_address
 
 _SCRIPT_SUFFIXES: Final = (".js", ".mongodb")

@@ -6,13 +6,13 @@ import argparse
 import re
 from typing import Any, Final
 
-from psdb.cli import argument_types as types
-from psdb.cli.server_options import add_set_parameter
 from psdb.cli.shell_options import add_shell_flags
-from psdb.cli.tls_options import add_tool_flags
 from psdb.cli.transfer_options import add_dbpath, add_export_flags, add_import_flags
+from psdb.client.addresses import addresses_of
+from psdb.launch.options.server_options import add_set_parameter
+from psdb.launch.options.tls_options import add_tool_flags
 from psdb.recovery.times import parse_limit
-from psdb.tools.addresses import addresses_of
+from psdb.terminal import argument_types as types
 from psdb_base.mongodb_versions import CHOICES, FLAG, LATEST
 
 DEFAULT_URI: Final = "mongodb://127.0.0.1:27017/"

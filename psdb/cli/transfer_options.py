@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 from typing import Any
 
-from psdb.cli import argument_types as types
-from psdb.cli.tls_options import add_tool_flags
+from psdb.launch.options.tls_options import add_tool_flags
+from psdb.terminal import argument_types as types
 
 
 def _count(text: str) -> int:

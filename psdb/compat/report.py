@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from bson import Int64, json_util
 
-from psdb.cli.columns import columns
 from psdb.compat.cases import Case
 from psdb.compat.comparison import Difference
 from psdb.compat.replay import Score
+from psdb.terminal.columns import columns
 from psdb_base.documents.values import UNDEFINED, Symbol
 
 _LINE_LENGTH_MAX: Final = 1200

@@ -10,9 +10,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from psdb.cli.config_file import flag_value
-from psdb.cli.config_reader import ConfigError
-from psdb.launch import data_directory
+from psdb.directory import data_directory
+from psdb.launch.options.config_file import flag_value
+from psdb.launch.options.config_reader import ConfigError
 from psdb.mongod.command_line import CommandLine
 from psdb.mongod.link import PROGRAMS
 

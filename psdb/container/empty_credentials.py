@@ -11,9 +11,9 @@ import os
 from pathlib import Path
 from typing import Final
 
-from psdb.cli.messages import print_error
-from psdb.launch import data_directory
+from psdb.directory import data_directory
 from psdb.launch.first_user import VARIABLES, alias
+from psdb.terminal.messages import print_error
 
 _MARKER: Final = "credentials.empty"
 

@@ -15,22 +15,23 @@ from pathlib import Path
 from typing import Any, Final
 
 from psdb import cli
-from psdb.cli.config_file import flag_value
-from psdb.cli.config_reader import ConfigError
-from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
-from psdb.cli.messages import print_error
-from psdb.cli.options import build_parser, parse
-from psdb.cli.passwords import hide_passwords
-from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.container import empty_credentials, existing_volume, health_settings, reaper, user
 from psdb.container.command_lines import DATA, as_psdb, with_program
 from psdb.container.initdb import check_complete, initialize
 from psdb.container.scripts import SUFFIXES
-from psdb.launch import data_directory, first_user
+from psdb.directory import data_directory
+from psdb.directory.layout import stored_shape
+from psdb.launch import first_user
 from psdb.launch.environment import version_flags
-from psdb.launch.layout import stored_shape
+from psdb.launch.options.config_file import flag_value
+from psdb.launch.options.config_reader import ConfigError
+from psdb.launch.options.parsing import build_parser, parse
+from psdb.launch.options.server_options import DEFAULT_PORTS
 from psdb.mongod.link import PROGRAMS
 from psdb.mongod.program import main as launcher
+from psdb.terminal.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
+from psdb.terminal.messages import print_error
+from psdb.terminal.passwords import hide_passwords
 from psdb_base.errors import MongoError
 from psdb_world.platforms import system
 

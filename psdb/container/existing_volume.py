@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import psdb
-from psdb.launch import data_directory, first_user, secured_directory
+from psdb.directory import data_directory, secured_directory
+from psdb.launch import first_user
 
 
 def check(dbpath: Path, environment: Mapping[str, str]) -> None:

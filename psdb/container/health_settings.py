@@ -6,8 +6,8 @@ import argparse
 import os
 from pathlib import Path
 
-from psdb.cli.messages import print_error
 from psdb.container.health import VARIABLE
+from psdb.terminal.messages import print_error
 
 
 def record(options: argparse.Namespace | None) -> None:

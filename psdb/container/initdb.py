@@ -22,18 +22,19 @@ from typing import Final
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
-from psdb.cli import tls_options
-from psdb.cli.config_file import flag_value
-from psdb.cli.exit_codes import EXIT_FAILED
-from psdb.cli.messages import error_summary, print_error
-from psdb.cli.options import shape_of
-from psdb.cli.server_options import DEFAULT_PORTS, STORAGE_FLAGS
 from psdb.container.scripts import ScriptError, run_all
-from psdb.launch import activity, data_directory, first_user
+from psdb.directory import data_directory
+from psdb.directory.key_file import KeyFileError, read_keys
+from psdb.launch import activity, first_user
 from psdb.launch.activity import Patience
 from psdb.launch.child_arguments import tuning_flags, value_flags
-from psdb.launch.key_file import KeyFileError, read_keys
+from psdb.launch.options import tls_options
+from psdb.launch.options.config_file import flag_value
+from psdb.launch.options.parsing import shape_of
+from psdb.launch.options.server_options import DEFAULT_PORTS, STORAGE_FLAGS
 from psdb.mongod.command_line import MONGOD_PORT
+from psdb.terminal.exit_codes import EXIT_FAILED
+from psdb.terminal.messages import error_summary, print_error
 from psdb_store.files import seed_marker
 from psdb_store.files.durable import replace_file
 from psdb_world.real import RealDisk

@@ -17,9 +17,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from psdb.cli.messages import print_error
-from psdb.cli.options import shape_of
-from psdb.launch import cluster_file, data_directory
+from psdb.directory import cluster_file, data_directory
+from psdb.launch.options.parsing import shape_of
+from psdb.terminal.messages import print_error
 
 NAMES: Final = ("mongodb", "psdb")
 _READERS: Final = frozenset({"backup", "journal", "undo", "--dry-run"})

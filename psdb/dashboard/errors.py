@@ -7,8 +7,8 @@ from typing import Final
 
 from pymongo.errors import OperationFailure, PyMongoError, ServerSelectionTimeoutError, WriteError
 
-from psdb.cli.messages import error_summary
-from psdb.tools.transfer.importing.rejections import describe_rejection
+from psdb.terminal.messages import error_summary
+from psdb.transfer.importing.rejections import describe_rejection
 from psdb_base.errors import Code
 from psdb_server.auth.pipeline_rules import SOURCE_STAGES
 

@@ -33,7 +33,7 @@ from psdb.dashboard.errors import (
 from psdb.dashboard.origins import OriginPolicy
 from psdb.dashboard.request_body import BLOCK_BYTES, TooLargeError, read_blocks
 from psdb.dashboard.sessions import Session, Sessions
-from psdb.tools.transfer.errors import TransferError
+from psdb.transfer.errors import TransferError
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 

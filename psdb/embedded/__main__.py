@@ -7,10 +7,10 @@ import shutil
 import sys
 from pathlib import Path
 
-from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.embedded import runtime_directory
 from psdb.embedded.directory import ALREADY_SERVED, ENDPOINT, LOCK, RUNTIME, TEMPORARY
 from psdb.launch.imports import importing_server
+from psdb.terminal.exit_codes import EXIT_FAILED
 from psdb_base.mongodb_versions import CHOICES, LATEST
 from psdb_world.files import ownership
 from psdb_world.files.file_lock import FileLock, lock_file

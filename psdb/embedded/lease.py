@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from psdb import OpenError
-from psdb.cli.progress import is_terminal
 from psdb.embedded import runtime_directory
 from psdb.embedded.directory import (
     ALREADY_SERVED,
@@ -38,6 +37,7 @@ from psdb.embedded.directory import (
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.environment import server_environment
 from psdb.paths import with_home_expanded
+from psdb.terminal.progress import is_terminal
 from psdb_base import mongodb_versions
 from psdb_world.files.file_lock import is_locked
 from psdb_world.supervision.detached import start_detached

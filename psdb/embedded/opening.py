@@ -12,9 +12,9 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from psdb import recovery
-from psdb.launch import data_directory
-from psdb.launch.data_directory import BACKUP_INDEX, CONFIG, DISK, DirectoryError, Kind
+from psdb import embedded
+from psdb.directory import data_directory
+from psdb.directory.data_directory import BACKUP_INDEX, CONFIG, DISK, DirectoryError, Kind
 from psdb_store.files import derived, manifest
 from psdb_store.files.inventory import JOURNAL, take_inventory
 from psdb_store.log import hard_state, segments
@@ -29,7 +29,7 @@ class Opening(Struct):
 
     Attributes:
         disk: None if the server changes the files from the start.
-        detached: The servers of `psdb.recovery.detached`, if the directory needs that.
+        detached: The servers of `psdb.embedded.detached`, if the directory needs that.
         is_writable, is_outdated, warnings: See `psdb.embedded.directory.Endpoint`.
         oplog_end: See `StoreOptions`.
     """
@@ -62,7 +62,7 @@ def for_reader(path: Path, *, may_be_new: bool) -> Iterator[Opening]:
         for name in DISK.list(str(path)):  # any member may become the most recent of its set
             _record_identity(disk, path / name)
         warnings: list[str] = []
-        with recovery.detached.opened(path, disk, warnings.append) as members:
+        with embedded.detached.opened(path, disk, warnings.append) as members:
             servers = {name: member.dbpath for name, member in members.items()}
             opening = Opening(
                 str(path), CONFIG not in members, disk, servers, False, warnings=warnings

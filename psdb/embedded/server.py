@@ -18,14 +18,14 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from psdb.cli.messages import print_error
-from psdb.cli.options import as_document, build_up_parser, parse
+from psdb.directory.data_directory import DirectoryError
 from psdb.embedded import directory as files
 from psdb.embedded import runtime_directory
 from psdb.embedded.leases import Leases
 from psdb.embedded.opening import Opening, for_application, for_reader
-from psdb.launch.data_directory import DirectoryError
+from psdb.launch.options.parsing import as_document, build_up_parser, parse
 from psdb.launch.serve import serve
+from psdb.terminal.messages import print_error
 from psdb_base.errors import Code, MongoError
 from psdb_base.mongodb_versions import FLAG
 from psdb_server.auth.accounts import Name

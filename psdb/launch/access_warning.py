@@ -10,7 +10,7 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from psdb.cli.messages import print_error
+from psdb.terminal.messages import print_error
 from psdb_base.errors import MongoError
 
 if TYPE_CHECKING:

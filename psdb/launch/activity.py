@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from psdb.cli.progress import CLEAR_LINE, is_terminal
+from psdb.terminal.progress import CLEAR_LINE, is_terminal
 
 if TYPE_CHECKING:
     from psdb_world.log import Logger

@@ -5,10 +5,11 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from psdb.cli import tls_options
-from psdb.cli.server_options import STORAGE_FLAGS
-from psdb.launch import cache_size, data_directory
-from psdb.launch.layout import Layout, Process
+from psdb.directory import data_directory
+from psdb.directory.layout import Layout, Process
+from psdb.launch import cache_size
+from psdb.launch.options import tls_options
+from psdb.launch.options.server_options import STORAGE_FLAGS
 
 _LOCALHOST_EXCEPTION: Final = "enableLocalhostAuthBypass"
 

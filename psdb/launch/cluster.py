@@ -155,7 +155,7 @@ class LocalCluster:
 
 
 class DetachedCluster(LocalCluster):
-    """A cluster of `psdb.recovery.detached`, whose shards are registered already."""
+    """A cluster of `psdb.embedded.detached`, whose shards are registered already."""
 
     def __init__(self, world: World, options: Document, dbpaths: dict[str, str]) -> None:
         self._dbpaths = dbpaths

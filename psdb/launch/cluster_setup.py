@@ -8,10 +8,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from psdb.cli.messages import format_duration
-from psdb.launch import disk_room, first_user
-from psdb.launch.layout import Layout
+from psdb.directory import disk_room
+from psdb.directory.layout import Layout
+from psdb.launch import first_user
 from psdb.launch.setup_steps import HELLO, SetPlan, SetupSteps, member_rows
+from psdb.terminal.messages import format_duration
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import split_address
 from psdb_wire.handshake import Handshake, client_handshake

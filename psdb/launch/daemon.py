@@ -14,11 +14,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from psdb.cli.exit_codes import EXIT_FAILED
-from psdb.cli.messages import print_error, print_line
+from psdb.directory.data_directory import member_names
 from psdb.launch import first_user
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
-from psdb.launch.data_directory import member_names
+from psdb.terminal.exit_codes import EXIT_FAILED
+from psdb.terminal.messages import print_error, print_line
 from psdb_store.files.inventory import LOCK_NAME
 from psdb_world.files import ownership
 from psdb_world.files.file_lock import is_locked

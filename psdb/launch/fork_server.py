@@ -33,9 +33,9 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final, NoReturn, Protocol
 
-from psdb.cli.options import build_parser
-from psdb.cli.passwords import without_passwords
 from psdb.launch.imports import importing_server
+from psdb.launch.options.parsing import build_parser
+from psdb.terminal.passwords import without_passwords
 from psdb_base import libraries, optional
 from psdb_world import collector
 
@@ -299,8 +299,8 @@ def _preload(roles: list[str]) -> None:
     if EXECS:
         return
     wanted = [
-        "psdb.cli.config_file",
-        "psdb.cli.options",
+        "psdb.launch.options.config_file",
+        "psdb.launch.options.parsing",
         "psdb.launch.serve",
         "setproctitle",
         "uvloop",

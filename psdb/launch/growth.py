@@ -24,14 +24,15 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from psdb import recovery
-from psdb.cli.messages import print_error, print_line
-from psdb.launch import cluster_file, data_directory, disk_room, rehearsal, roster
-from psdb.launch.data_directory import CONFIG, DirectoryError
-from psdb.launch.key_file import write_key
-from psdb.launch.layout import Layout
+import psdb.directory
+from psdb.directory import cluster_file, data_directory, disk_room, roster
+from psdb.directory.data_directory import CONFIG, DirectoryError
+from psdb.directory.key_file import write_key
+from psdb.directory.layout import Layout
+from psdb.directory.shape import Shape
+from psdb.launch import rehearsal
 from psdb.launch.ports import Ports
-from psdb.launch.shape import Shape
+from psdb.terminal.messages import print_error, print_line
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import split_address
 from psdb_store.errors import in_use
@@ -108,7 +109,7 @@ def finish(dbpath: Path) -> None:
                 with _locked(dbpath / name):  # a server may have been started on it by hand
                     disk.rename(str(dbpath / name), str(directory))
             disk.fsync_dir(str(dbpath))
-            change = recovery.stored_addresses.move
+            change = psdb.directory.stored_addresses.move
             asyncio.run(change(str(directory), moved, layout.set_address(CONFIG)))
         roster.record(disk, dbpath, layout.member_names, accepts_losses=True)  # the former names
         if not layout.key_file.exists():
@@ -145,9 +146,9 @@ def _check_directory(dbpath: Path, shape: Shape) -> list[Document]:
         found = data_directory.classify(dbpath, "one process")
         if any(member.membership for member in found.members.values()):
             raise cannot_grow(by_hand)
-        shards = recovery.stored_addresses.Shards([], [])
+        shards = psdb.directory.stored_addresses.Shards([], [])
         if CONFIG in found.members:
-            shards = asyncio.run(recovery.stored_addresses.read_shards(str(dbpath / CONFIG)))
+            shards = asyncio.run(psdb.directory.stored_addresses.read_shards(str(dbpath / CONFIG)))
     own = [row for row in shards.registered if "engine" not in row]
     if own and not any(map(_is_in_process, own)):
         raise cannot_grow(by_hand)

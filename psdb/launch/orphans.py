@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from psdb.launch import cluster_file, data_directory
+from psdb.directory import cluster_file, data_directory
 from psdb.launch.activity import Patience
 from psdb_base.errors import MongoError
 

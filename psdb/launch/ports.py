@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from psdb.launch.cluster_file import HOST
+from psdb.directory.cluster_file import HOST
 
 _CAN_HOLD: Final = sys.platform == "linux"
 """Linux lets two sockets with SO_REUSEADDR bind one port as long as only one of them listens."""

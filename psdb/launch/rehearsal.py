@@ -10,7 +10,7 @@ import asyncio
 from contextlib import ExitStack
 from typing import Final, cast
 
-from psdb.launch.cluster_file import HOST
+from psdb.directory.cluster_file import HOST
 from psdb.launch.ports import listen_addresses
 from psdb_world.network.tls import Tls
 from psdb_world.real import real_world

@@ -18,9 +18,9 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from psdb.cli.messages import print_line
-from psdb.launch import data_directory, roster
+from psdb.directory import data_directory, roster
 from psdb.launch.setup_steps import BootstrapError
+from psdb.terminal.messages import print_line
 from psdb_base.errors import MongoError
 from psdb_store.files.durable import replace_file
 from psdb_world.files import ownership

@@ -16,25 +16,20 @@ from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
-from psdb.cli import recovery_bar
-from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNOT_OPEN, EXIT_FAILED
-from psdb.cli.failures import describe_listen_error
-from psdb.cli.messages import print_error
-from psdb.dashboard import child as dashboard
-from psdb.launch import (
-    access_warning,
-    activity,
-    cache_size,
-    data_directory,
-    first_user,
-    metrics,
-    roster,
-    secured_directory,
-    server_file,
-)
+from psdb.directory import data_directory, roster, secured_directory, server_file
+from psdb.directory.key_file import KeyFileError, read_keys
+from psdb.launch import access_warning, activity, cache_size, first_user, metrics, recovery_bar
+from psdb.launch import dashboard_process as dashboard
 from psdb.launch.build_info import build_info
-from psdb.launch.key_file import KeyFileError, read_keys
 from psdb.launch.ports import listen_addresses
+from psdb.terminal.exit_codes import (
+    EXIT_BAD_OPTIONS,
+    EXIT_CANNOT_LISTEN,
+    EXIT_CANNOT_OPEN,
+    EXIT_FAILED,
+)
+from psdb.terminal.failures import describe_listen_error
+from psdb.terminal.messages import print_error
 from psdb_base import optional
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError

@@ -18,39 +18,28 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from psdb.cli import recovery_bar
-from psdb.cli.argument_types import AutoRouterCount
-from psdb.cli.exit_codes import (
+from psdb.directory import cluster_file, data_directory, disk_room, roster, secured_directory
+from psdb.directory.key_file import read_keys, restrict_key
+from psdb.directory.layout import HOST, Layout, Process, check_includes, next_port
+from psdb.directory.shape import Shape
+from psdb.launch import access_warning, first_user, growth, orphans, recovery_bar, scaling
+from psdb.launch import dashboard_process as dashboard
+from psdb.launch.activity import INTERVAL_SECONDS, Patience
+from psdb.launch.child_arguments import command_line
+from psdb.launch.cluster_setup import AS_CLIENT, ClusterBootstrap
+from psdb.launch.fork_server import Child, ForkServer, Main
+from psdb.launch.options.server_options import DEFAULT_PORTS
+from psdb.launch.ports import Ports
+from psdb.launch.setup_steps import BootstrapError
+from psdb.terminal.argument_types import AutoRouterCount
+from psdb.terminal.exit_codes import (
     EXIT_BAD_OPTIONS,
     EXIT_CANNOT_LISTEN,
     EXIT_CANNOT_OPEN,
     EXIT_FAILED,
     EXIT_INTERRUPTED,
 )
-from psdb.cli.messages import print_error, print_line
-from psdb.cli.server_options import DEFAULT_PORTS
-from psdb.dashboard import child as dashboard
-from psdb.launch import (
-    access_warning,
-    cluster_file,
-    data_directory,
-    disk_room,
-    first_user,
-    growth,
-    orphans,
-    roster,
-    scaling,
-    secured_directory,
-)
-from psdb.launch.activity import INTERVAL_SECONDS, Patience
-from psdb.launch.child_arguments import command_line
-from psdb.launch.cluster_setup import AS_CLIENT, ClusterBootstrap
-from psdb.launch.fork_server import Child, ForkServer, Main
-from psdb.launch.key_file import read_keys, restrict_key
-from psdb.launch.layout import HOST, Layout, Process, check_includes, next_port
-from psdb.launch.ports import Ports
-from psdb.launch.setup_steps import BootstrapError
-from psdb.launch.shape import Shape
+from psdb.terminal.messages import print_error, print_line
 from psdb_base import optional
 from psdb_base.errors import MongoError
 from psdb_wire.handshake import member_handshake

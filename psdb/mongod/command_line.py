@@ -8,10 +8,10 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from psdb.cli import config_file
-from psdb.cli.config_file import flag_value
-from psdb.cli.config_reader import ConfigError
 from psdb.launch.environment import version_flags
+from psdb.launch.options import config_file
+from psdb.launch.options.config_file import flag_value
+from psdb.launch.options.config_reader import ConfigError
 
 MONGOD_PORT: Final = 27017
 

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from psdb.cli.messages import print_line
+from psdb.terminal.messages import print_line
 
 PROGRAMS: Final = ("mongod", "mongos")
 _HEADER: Final = "#!/bin/sh\n# Written by `psdb link`.\n"

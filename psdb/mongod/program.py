@@ -7,17 +7,17 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from psdb.cli.config_file import flag_value
-from psdb.cli.config_reader import ConfigError
-from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
-from psdb.cli.messages import print_error, print_line
-from psdb.cli.options import build_parser, parse
-from psdb.cli.passwords import without_passwords
-from psdb.cli.process_title import appear_as
 from psdb.cli.program import run_server
 from psdb.launch.build_info import build_info
 from psdb.launch.environment import version_flags
+from psdb.launch.options.config_file import flag_value
+from psdb.launch.options.config_reader import ConfigError
+from psdb.launch.options.parsing import build_parser, parse
 from psdb.mongod.command_line import CommandLine, as_psdb
+from psdb.mongod.process_title import appear_as
+from psdb.terminal.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
+from psdb.terminal.messages import print_error, print_line
+from psdb.terminal.passwords import without_passwords
 from psdb_base import mongodb_versions, optional
 
 

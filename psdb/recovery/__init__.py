@@ -5,15 +5,6 @@ from typing import TYPE_CHECKING
 from psdb_base.gateways import submodule_loader
 
 if TYPE_CHECKING:
-    from psdb.recovery import (  # noqa: F401
-        backup,
-        detached,
-        journal_listing,
-        new_cluster,
-        repair,
-        restore,
-        stored_addresses,
-        undo,
-    )
+    from psdb.recovery import backup, journal_listing, repair, restore, undo  # noqa: F401
 else:
     __getattr__ = submodule_loader(__name__)

@@ -16,17 +16,16 @@ from typing import Any, Final
 
 from pymongo import MongoClient
 
-from psdb.cli.exit_codes import EXIT_FAILED
-from psdb.cli.progress import Progress
+from psdb.client.connecting import arguments
+from psdb.directory import backup_files, data_directory, secured_directory
+from psdb.directory.backup_files import SINGLE, Index
+from psdb.directory.data_directory import DISK, DirectoryError
 from psdb.embedded import lease
 from psdb.embedded.directory import EXISTING, READ_ONLY, TOOL
-from psdb.launch import data_directory, secured_directory
-from psdb.launch.data_directory import DISK, DirectoryError
-from psdb.recovery import backup_files
-from psdb.recovery.backup_files import SINGLE, Index
 from psdb.recovery.external_shards import external_databases
 from psdb.recovery.times import cluster_text
-from psdb.tools.connecting import arguments
+from psdb.terminal.exit_codes import EXIT_FAILED
+from psdb.terminal.progress import Progress
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_shardsvr.replication.config import ReplSetConfig

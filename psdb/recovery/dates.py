@@ -12,7 +12,7 @@ from itertools import islice
 from operator import itemgetter
 from typing import Final
 
-from psdb.launch.data_directory import DirectoryError
+from psdb.directory.data_directory import DirectoryError
 from psdb.recovery.times import cluster_text, wall_text
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.history import entry_times

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from psdb.launch.data_directory import CONFIG, by_set
-from psdb.recovery import backup_files
-from psdb.recovery.backup_files import Index
-from psdb.recovery.stored_addresses import documents
+from psdb.directory import backup_files
+from psdb.directory.backup_files import Index
+from psdb.directory.data_directory import CONFIG, by_set
+from psdb.directory.stored_addresses import documents
 from psdb_store.engine import Engine
 from psdb_store.log.hard_state import HardState
 from psdb_store.options import StoreOptions

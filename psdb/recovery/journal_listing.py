@@ -25,12 +25,12 @@ from typing import Final, Literal, NamedTuple
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from psdb.cli.messages import print_error, print_line
 from psdb.recovery import catalog_log
 from psdb.recovery.catalog_log import CATALOG_CHANGES, CoordinatedChange, outermost
 from psdb.recovery.journals import Source, oldest_first, repeated_pass, sources_in
 from psdb.recovery.orphans import Orphans, may_concern_orphans
 from psdb.recovery.times import cluster_text, wall_text
+from psdb.terminal.messages import print_error, print_line
 from psdb_server.arguments.namespaces import OUT_PREFIX, RENAME_SUFFIX
 from psdb_store.errors import StorageDamagedError
 from psdb_store.log import commands, history

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from psdb.launch import data_directory
-from psdb.launch.data_directory import DirectoryError
+from psdb.directory import data_directory
+from psdb.directory.data_directory import DirectoryError
 from psdb.recovery.held_segments import HeldSegments
 from psdb_base.documents.values import Document
 from psdb_shardsvr.replication.config import ReplSetConfig

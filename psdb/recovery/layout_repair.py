@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from psdb.launch import cluster_file
-from psdb.launch.cluster_file import HOST, Process
-from psdb.launch.data_directory import CONFIG, Classification
+from psdb.directory import cluster_file
+from psdb.directory.cluster_file import HOST, Process
+from psdb.directory.data_directory import CONFIG, Classification
 from psdb_base.identifiers.addresses import split_address
 from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_store.errors import StorageDamagedError

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from psdb.launch.data_directory import DISK
+from psdb.directory.data_directory import DISK
 from psdb_store.files.inventory import data_paths, file_number
 from psdb_store.repair.intact_lines import intact_lines
 

@@ -8,9 +8,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from psdb.cli.messages import print_line
-from psdb.launch import cluster_file, data_directory, roster
-from psdb.launch.data_directory import (
+from psdb.directory import backup_files, cluster_file, data_directory, roster
+from psdb.directory.data_directory import (
     CONFIG,
     DISK,
     REPAIRING,
@@ -18,11 +17,11 @@ from psdb.launch.data_directory import (
     DirectoryError,
     Fault,
 )
-from psdb.launch.layout import Layout
-from psdb.recovery import backup_files
+from psdb.directory.layout import Layout
 from psdb.recovery.catalog_repair import CatalogRepair
 from psdb.recovery.layout_repair import recover_processes
 from psdb.recovery.set_repair import SetRepair
+from psdb.terminal.messages import print_line
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_store.errors import StorageDamagedError, in_use
 from psdb_store.files import relocation

@@ -16,9 +16,9 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb.launch.data_directory import CONFIG, DirectoryError
+from psdb.directory.backup_files import SINGLE
+from psdb.directory.data_directory import CONFIG, DirectoryError
 from psdb.recovery import catalog_log, dates
-from psdb.recovery.backup_files import SINGLE
 from psdb.recovery.catalog_log import END_OF_TIME, CoordinatedChange
 from psdb.recovery.journals import Entries, SetLog, Source, oldest_first
 from psdb.recovery.times import Limit, cluster_text, wall_text

@@ -19,18 +19,18 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from psdb.cli.messages import print_line
-from psdb.cli.progress import Progress
-from psdb.launch import secured_directory
-from psdb.launch.data_directory import CONFIG, DISK, DirectoryError
-from psdb.launch.key_file import write_key
-from psdb.launch.shape import Shape
-from psdb.recovery import backup_files, replay, restore_origin, restored_layout, start_commands
+from psdb.directory import backup_files, secured_directory
+from psdb.directory.data_directory import CONFIG, DISK, DirectoryError
+from psdb.directory.key_file import write_key
+from psdb.directory.new_cluster import NewCluster, Placement
+from psdb.directory.new_config import seed_of
+from psdb.directory.shape import Shape
+from psdb.recovery import replay, restore_origin, restored_layout, start_commands
 from psdb.recovery.journals import Entries, Source, sources_in
-from psdb.recovery.new_cluster import NewCluster, Placement
-from psdb.recovery.new_config import seed_of
 from psdb.recovery.start_commands import RestoredMember
 from psdb.recovery.times import Limit
+from psdb.terminal.messages import print_line
+from psdb.terminal.progress import Progress
 from psdb_base.documents import order
 from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_store.engine import Engine

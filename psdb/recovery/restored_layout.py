@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from psdb.launch.layout import HOST, Layout, Process, layout_shape
-from psdb.launch.shape import Shape
-from psdb.recovery.new_config import seed_of
+from psdb.directory.layout import HOST, Layout, Process, layout_shape
+from psdb.directory.new_config import seed_of
+from psdb.directory.shape import Shape
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import split_address
 from psdb_world.real import real_world

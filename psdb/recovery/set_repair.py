@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import cached_property
 from pathlib import Path
 
-from psdb.launch import data_directory
-from psdb.launch.data_directory import Classification, State
+from psdb.directory import data_directory
+from psdb.directory.data_directory import Classification, State
 from psdb.recovery.omitted_files import OmittedFile, omitted_files
 from psdb_base.identifiers.namespaces import LOCAL
 from psdb_store.log.hard_state import is_witness

@@ -7,11 +7,11 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from psdb.launch.cluster_file import HOST
-from psdb.launch.data_directory import CONFIG
-from psdb.launch.layout import next_port
-from psdb.launch.shape import Shape
-from psdb.recovery.new_config import seed_of
+from psdb.directory.cluster_file import HOST
+from psdb.directory.data_directory import CONFIG
+from psdb.directory.layout import next_port
+from psdb.directory.new_config import seed_of
+from psdb.directory.shape import Shape
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import split_address
 from psdb_wire.connectors import addresses

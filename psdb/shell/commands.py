@@ -21,12 +21,12 @@ from pymongo import MongoClient
 from pymongo.collection import Collection
 from pymongo.errors import BulkWriteError, CollectionInvalid, ConnectionFailure, OperationFailure
 
-from psdb import tools
-from psdb.cli.columns import columns
+from psdb import status
+from psdb.notation.parser import NotationError, parse
 from psdb.shell.connection import Connection
 from psdb.shell.lambdas import compile_filter
 from psdb.shell.tokens import skip_space
-from psdb.tools.notation import NotationError, parse
+from psdb.terminal.columns import columns
 from psdb_base.documents.values import Document
 
 RESULTS_MAX: Final = 20
@@ -280,10 +280,10 @@ def clear(session: Session, text: str) -> Iterator[str]:
 
 def workers(session: Session, _text: str) -> Iterator[str]:
     """Show the servers with their roles, replication lag and chunk counts."""
-    report = tools.status.try_collect(session.connections[session.current].addresses)
+    report = status.rendering.try_collect(session.connections[session.current].addresses)
     if report is None:
         raise ConnectionFailure("no server responded")
-    yield tools.status.render(report)
+    yield status.rendering.render(report)
 
 
 def help_(_session: Session, _text: str) -> Iterator[str]:

@@ -9,7 +9,7 @@ import pymongo
 from pymongo import MongoClient, monitoring
 from pymongo.errors import PyMongoError
 
-from psdb.tools.addresses import Addresses
+from psdb.client.addresses import Addresses
 from psdb_base.documents.values import Document
 
 _DEFAULTS: Final = {"appname": "psdb shell", "serverselectiontimeoutms": 10_000}

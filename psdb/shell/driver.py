@@ -22,10 +22,10 @@ from pymongo.errors import InvalidOperation
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
+from psdb.client.addresses import addresses_of
 from psdb.shell import bulk_writes
 from psdb.shell.connection import Connection
 from psdb.shell.errors import UnsupportedError
-from psdb.tools.addresses import addresses_of
 from psdb_base.documents.values import Document
 
 type Fields = Mapping[str, Any]

@@ -14,15 +14,15 @@ from bson.decimal128 import Decimal128
 from bson.errors import BSONError
 from pymongo.errors import ConnectionFailure, PyMongoError
 
-from psdb.cli.failures import describe
-from psdb.cli.messages import error_summary
+from psdb.notation import dates
+from psdb.notation.date_text import InvalidDateError
 from psdb.shell import files, pipe, script
 from psdb.shell.commands import COMMANDS, Exit, Notice, Session, UsageError, format_json
 from psdb.shell.driver import Driver
 from psdb.shell.errors import NamedError, UnsupportedError
 from psdb.shell.instrumentation import instrument
-from psdb.tools import dates
-from psdb.tools.date_text import InvalidDateError
+from psdb.terminal.failures import describe
+from psdb.terminal.messages import error_summary
 from psdb_base import optional
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code

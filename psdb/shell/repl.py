@@ -10,15 +10,15 @@ from contextlib import closing, suppress
 from pymongo.errors import OperationFailure
 
 from psdb import shell
-from psdb.cli.exit_codes import EXIT_FAILED, EXIT_INTERRUPTED
-from psdb.cli.messages import print_line
+from psdb.client.connecting import arguments
 from psdb.shell import pipe, script
 from psdb.shell.commands import Exit, Session
 from psdb.shell.connection import Connection
 from psdb.shell.engine import Display, Engine, EngineLostError
 from psdb.shell.host import Host
 from psdb.shell.script import ScriptError
-from psdb.tools.connecting import arguments
+from psdb.terminal.exit_codes import EXIT_FAILED, EXIT_INTERRUPTED
+from psdb.terminal.messages import print_line
 from psdb_base.errors import Code
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from psdb.cli.columns import columns
-from psdb.cli.messages import print_error
 from psdb.sync.job import COPYING, Job
 from psdb.sync.verification import Comparison
+from psdb.terminal.columns import columns
+from psdb.terminal.messages import print_error
 
 
 def print_message(text: str) -> None:

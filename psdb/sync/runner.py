@@ -12,7 +12,6 @@ from typing import Final
 
 from pymongo.errors import OperationFailure, PyMongoError
 
-from psdb.cli.messages import error_summary
 from psdb.sync import accounts, catalog, pattern_check, type_probe
 from psdb.sync.cutover import Cutover
 from psdb.sync.deployment import Deployment
@@ -34,6 +33,7 @@ from psdb.sync.job import (
 )
 from psdb.sync.reports import print_message, progress_line, table
 from psdb.sync.transfer import Transfer
+from psdb.terminal.messages import error_summary
 
 _COPY_THREADS: Final = 4
 _SAVE_SECONDS: Final = 1.0

@@ -7,7 +7,7 @@ import shlex
 import shutil
 import tempfile
 
-from psdb.cli.passwords import without_passwords
+from psdb.terminal.passwords import without_passwords
 from psdb.testing.control import DeploymentError
 from psdb.testing.deployments import Deployment
 from psdb.testing.hosts import with_database

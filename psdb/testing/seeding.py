@@ -8,11 +8,11 @@ from typing import Any, Final
 from pymongo.database import Database
 from pymongo.errors import PyMongoError
 
-from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.importing.loader import LoadResult, load
-from psdb.tools.transfer.importing.reader import read_input
-from psdb.tools.transfer.options import ReadOptions, WriteOptions
-from psdb.tools.transfer.sources import uncompressed_name
+from psdb.transfer.errors import TransferError
+from psdb.transfer.importing.loader import LoadResult, load
+from psdb.transfer.importing.reader import read_input
+from psdb.transfer.options import ReadOptions, WriteOptions
+from psdb.transfer.sources import uncompressed_name
 
 _NOT_DATA: Final = (".", "~$", "__init__.py", "readme.", "thumbs.db", "desktop.ini")
 """Hidden files, Excel's lock files, package markers, descriptions, and Windows Explorer's files."""

@@ -13,16 +13,16 @@ from typing import Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from psdb.cli.options import parse
+from psdb.directory.key_file import read_keys
+from psdb.directory.layout import Layout, Process
+from psdb.directory.shape import MEMBERS_MAX, Shape
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import ClusterBootstrap
 from psdb.launch.fork_server import Child, Launcher
-from psdb.launch.key_file import read_keys
-from psdb.launch.layout import Layout, Process
+from psdb.launch.options.parsing import parse
 from psdb.launch.ports import Ports
 from psdb.launch.setup_steps import BootstrapError, member_rows
-from psdb.launch.shape import MEMBERS_MAX, Shape
 from psdb.testserver.control_service import DeploymentError
 from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.documents.values import Document

@@ -29,7 +29,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from psdb.launch.cluster_file import HOST
+from psdb.directory.cluster_file import HOST
 from psdb.launch.imports import importing_server
 from psdb.testserver.control_service import ControlService
 from psdb_base.documents.values import Document

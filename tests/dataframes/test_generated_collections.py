@@ -12,7 +12,7 @@ from bson import Binary, Code, Decimal128, Int64, MinKey, ObjectId, Regex, Times
 from bson.datetime_ms import DatetimeMS
 
 from dataframes.libraries import REWRITERS, comparable, rewritten
-from psdb.tools.transfer.errors import TransferError
+from psdb.transfer.errors import TransferError
 from psdb_base.documents import order
 from support.export_kit import psdb
 from support.merge_kit import merge, store, stored

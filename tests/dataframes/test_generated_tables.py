@@ -17,7 +17,7 @@ import pytest
 from pyarrow import parquet
 
 from dataframes.libraries import arrow_rows, comparable, duckdb_rows
-from psdb.tools.transfer.errors import TransferError
+from psdb.transfer.errors import TransferError
 from support.slices import size
 from support.transfer_kit import read
 

@@ -24,8 +24,8 @@ from pymongo import MongoClient
 
 from dataframes.libraries import written
 from e2e.docs.code_blocks import DEFAULT_PORT, blocks
-from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.parquet import writer
+from psdb.transfer.errors import TransferError
+from psdb.transfer.parquet import writer
 from support.export_kit import psdb
 from support.servers import Server
 from support.transfer_kit import check, export, read, same_bson

@@ -20,7 +20,7 @@ from bson.datetime_ms import DatetimeMS
 from pyarrow import parquet
 
 from dataframes.libraries import written
-from psdb.tools.transfer.errors import TransferError
+from psdb.transfer.errors import TransferError
 from support.export_kit import psdb, run
 from support.import_memory import peak_of_import
 from support.merge_kit import store

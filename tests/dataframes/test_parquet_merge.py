@@ -17,7 +17,7 @@ from pymongo import MongoClient
 
 from dataframes.libraries import REWRITERS, rewritten, written
 from e2e.cluster.up import Cluster
-from psdb.tools.transfer.errors import TransferError
+from psdb.transfer.errors import TransferError
 from support.export_kit import psdb
 from support.merge_kit import merge, store, stored
 from support.slices import size

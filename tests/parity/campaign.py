@@ -10,9 +10,9 @@ from parity.judge import Verdict
 from parity.known import known_differences
 from parity.reach import Reach
 from parity.shrinking import shrink
-from psdb.cli.columns import columns
 from psdb.compat.cases import View
 from psdb.compat.report import as_text, describe, percentage
+from psdb.terminal.columns import columns
 
 RESTART_EVERY = 100
 """PSDB is restarted between the setup and the cases of one batch in this many."""

@@ -18,8 +18,8 @@ from pymongo.errors import OperationFailure
 
 from parity.generators import applications
 from parity.servers import PSDB, MongoDB
-from psdb.cli.columns import columns
 from psdb.compat.cases import Topology
+from psdb.terminal.columns import columns
 
 POSTS = 30_000
 """About 16 MB, which exceeds the thresholds for paging and for the cache of decoded documents."""

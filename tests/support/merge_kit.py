@@ -5,10 +5,10 @@ from __future__ import annotations
 import io
 from typing import Any
 
-from psdb.tools.transfer.importing.loader import LoadResult, load
-from psdb.tools.transfer.importing.reader import read_input
-from psdb.tools.transfer.options import ReadOptions, WriteOptions
-from psdb.tools.transfer.raw_documents import encode_document
+from psdb.transfer.importing.loader import LoadResult, load
+from psdb.transfer.importing.reader import read_input
+from psdb.transfer.options import ReadOptions, WriteOptions
+from psdb.transfer.raw_documents import encode_document
 from psdb_base.encoding import bson_codec
 
 

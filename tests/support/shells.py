@@ -11,12 +11,12 @@ from bson import ObjectId
 from bson.datetime_ms import DatetimeMS
 from pymongo import MongoClient
 
+from psdb.client.addresses import addresses_of
 from psdb.shell.commands import Exit, Session
 from psdb.shell.connection import Connection
 from psdb.shell.engine import Engine
 from psdb.shell.host import Host
 from psdb.shell.script import translate
-from psdb.tools.addresses import addresses_of
 
 SHELL = (sys.executable, "-m", "psdb", "shell")
 

@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 
 import xlwt
 
-from psdb.tools.transfer.exporting.exporter import export_documents
-from psdb.tools.transfer.importing.reader import read_input
-from psdb.tools.transfer.options import ExportOptions, ReadOptions
+from psdb.transfer.exporting.exporter import export_documents
+from psdb.transfer.importing.reader import read_input
+from psdb.transfer.options import ExportOptions, ReadOptions
 from psdb_base.encoding import bson_codec
 
 

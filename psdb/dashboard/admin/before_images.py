@@ -16,8 +16,8 @@ from pymongo.errors import PyMongoError
 
 from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.queries import QUERY_MS, Query, raw_collection
-from psdb.tools.transfer.errors import listing
-from psdb.tools.transfer.raw_documents import encode_document
+from psdb.transfer.errors import listing
+from psdb.transfer.raw_documents import encode_document
 from psdb_base.encoding import bson_codec
 
 DOCUMENTS_MAX: Final = 100_000

@@ -17,7 +17,7 @@ from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.queries import Query, collection_of, exact, parse_collation, parse_field
 from psdb.dashboard.errors import BadRequestError, describe_failure
 from psdb.dashboard.sessions import Session
-from psdb.tools.transfer.raw_documents import encode_document
+from psdb.transfer.raw_documents import encode_document
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec

@@ -20,7 +20,7 @@ from psdb.dashboard.data.queries import (
 )
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session, connection_status
-from psdb.tools.transfer.errors import listing
+from psdb.transfer.errors import listing
 from psdb_base.documents.values import Document
 from psdb_query.stages.namespaces import foreign_names
 

@@ -15,9 +15,9 @@ import pymongo
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure, PyMongoError
 
+from psdb.client import topology
 from psdb.dashboard.errors import describe_failure, is_refusal
 from psdb.dashboard.sessions import connection_status
-from psdb.tools import topology
 from psdb_base.documents.values import Document
 
 PART_SECONDS: Final = 3.0

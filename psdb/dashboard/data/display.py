@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from bson import Binary, Code
 
-from psdb.tools.transfer.extended_json.writer import to_json
+from psdb.transfer.extended_json.writer import to_json
 from psdb_base.documents.values import Document
 
 DOCUMENT_BYTES: Final = 200_000

@@ -18,9 +18,9 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 
 from psdb.dashboard.errors import BadRequestError
-from psdb.tools.notation import OldForms
-from psdb.tools.transfer.extended_json.values import JsonSyntaxError, parse_either
-from psdb.tools.transfer.extended_json.writer import to_json
+from psdb.notation.parser import OldForms
+from psdb.transfer.extended_json.values import JsonSyntaxError, parse_either
+from psdb.transfer.extended_json.writer import to_json
 from psdb_base.encoding import bson_codec
 
 _IDENTIFIER: Final = re.compile(r"[$A-Za-z_][\w$]*", re.ASCII)

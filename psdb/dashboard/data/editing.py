@@ -25,9 +25,9 @@ from psdb.dashboard.data.document_text import (
 from psdb.dashboard.data.queries import QUERY_MS, collection_of, raw_collection
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
-from psdb.tools.transfer.importing.rejections import describe_rejection
-from psdb.tools.transfer.raw_documents import encode_document, raw_document
-from psdb.tools.transfer.tables.field_paths import value_at
+from psdb.transfer.importing.rejections import describe_rejection
+from psdb.transfer.raw_documents import encode_document, raw_document
+from psdb.transfer.tables.field_paths import value_at
 from psdb_base.documents.repeated_names import has_repeated_names
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec

@@ -18,12 +18,12 @@ from psdb.dashboard.data.display import display_text
 from psdb.dashboard.data.queries import collection_of, new_name, query_of
 from psdb.dashboard.errors import BadRequestError, describe_failure
 from psdb.dashboard.sessions import Session
-from psdb.tools.transfer.errors import Problem, TransferError
-from psdb.tools.transfer.exporting.exporter import export_documents, with_origin
-from psdb.tools.transfer.importing.loader import LoadResult, load
-from psdb.tools.transfer.importing.matching import check_keys
-from psdb.tools.transfer.importing.reader import CheckedInput, read_input
-from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions, split_names
+from psdb.transfer.errors import Problem, TransferError
+from psdb.transfer.exporting.exporter import export_documents, with_origin
+from psdb.transfer.importing.loader import LoadResult, load
+from psdb.transfer.importing.matching import check_keys
+from psdb.transfer.importing.reader import CheckedInput, read_input
+from psdb.transfer.options import ExportOptions, ReadOptions, WriteOptions, split_names
 from psdb_base.documents.values import Document
 
 UPLOAD_BYTES_MAX: Final = 256 * 2**20

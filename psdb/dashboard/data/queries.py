@@ -15,8 +15,8 @@ from pymongo.errors import InvalidName
 
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
-from psdb.tools.notation import NotationError, parse
-from psdb.tools.transfer.raw_documents import RAW_OPTIONS
+from psdb.notation.parser import NotationError, parse
+from psdb.transfer.raw_documents import RAW_OPTIONS
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 

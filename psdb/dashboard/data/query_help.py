@@ -13,7 +13,7 @@ from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.queries import Query, collection_of, exact, parse_collation, parse_pipeline
 from psdb.dashboard.errors import describe_failure
 from psdb.dashboard.sessions import Session
-from psdb.tools.constructors import CONSTRUCTORS
+from psdb.notation.constructors import CONSTRUCTORS
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_query.accumulators.table import ACCUMULATORS

@@ -8,12 +8,13 @@ from contextlib import suppress
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
-from psdb.tools import balancing, topology
+from psdb.client import topology
+from psdb.status import balancing
 from psdb_base.documents.values import Document
 
 
 def read_balance(client: MongoClient[Document], namespaces: list[str]) -> Document:
-    """Return the report of `psdb.tools.balancing`, with the sizes that the user may read.
+    """Return the report of `psdb.status.balancing`, with the sizes that the user may read.
 
     `sizes` has the bytes of all documents by shard. `owned` has those of each sharded collection by
     shard, which are what the balancer compares. Neither includes orphans.

@@ -9,9 +9,9 @@ from bson.datetime_ms import DatetimeMS
 from pymongo import DESCENDING, MongoClient
 from pymongo.database import Database
 
+from psdb.client import topology
 from psdb.dashboard.monitoring.timeline import event
-from psdb.tools import topology
-from psdb.tools.balancing import bound
+from psdb.status.balancing import bound
 from psdb_base.documents.values import Document
 
 COLLECTIONS_MAX: Final = 50

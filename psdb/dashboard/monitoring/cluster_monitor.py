@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
+from psdb.client import relaying, topology
 from psdb.dashboard.errors import describe_failure
 from psdb.dashboard.monitoring.balance import read_balance
 from psdb.dashboard.monitoring.catalog import Catalog
@@ -29,7 +30,6 @@ from psdb.dashboard.monitoring.server_monitor import (
 )
 from psdb.dashboard.monitoring.slow_shapes import Entry
 from psdb.dashboard.monitoring.timeline import EVENTS_KEPT
-from psdb.tools import relaying, topology
 from psdb_base.documents.values import Document
 from psdb_server.diagnostics import findings, verdict
 from psdb_server.diagnostics.survey import Answer

@@ -26,7 +26,7 @@ from bson.errors import BSONError
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure, PyMongoError
 
-from psdb.cli.messages import print_error
+from psdb.client import relaying, topology
 from psdb.dashboard.errors import describe_failure, is_refusal
 from psdb.dashboard.monitoring.operation_rows import (
     APP_NAME,
@@ -39,7 +39,8 @@ from psdb.dashboard.monitoring.readings import PENDING, Reading
 from psdb.dashboard.monitoring.schedule import Step
 from psdb.dashboard.monitoring.slow_shapes import Entry
 from psdb.dashboard.monitoring.timeline import ServerHistory
-from psdb.tools import balancing, relaying, topology
+from psdb.status import balancing
+from psdb.terminal.messages import print_error
 from psdb_base.documents.values import Document
 from psdb_server.diagnostics import findings
 from psdb_server.diagnostics.counters import COUNTED_SEPARATELY

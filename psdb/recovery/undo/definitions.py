@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
-from psdb.cli.messages import error_summary
 from psdb.recovery.undo import targets
 from psdb.recovery.undo.lineage import CatalogEffect, is_staging
 from psdb.recovery.undo.report import Report, shell_command
+from psdb.terminal.messages import error_summary
 from psdb_base import collection_definitions as definitions
 from psdb_base.collection_definitions import Definition
 from psdb_base.documents.values import Document

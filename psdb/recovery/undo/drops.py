@@ -9,7 +9,6 @@ from typing import Final
 
 from msgspec import Struct, msgpack
 
-from psdb.cli.progress import Progress
 from psdb.recovery.journal_listing import MemberLog
 from psdb.recovery.undo.changes import Changes, Step, id_of
 from psdb.recovery.undo.entries import Entry
@@ -17,6 +16,7 @@ from psdb.recovery.undo.lineage import CatalogEffect, staging_namespace
 from psdb.recovery.undo.mistake import Mistake
 from psdb.recovery.undo.replay import Replay
 from psdb.recovery.undo.selection import Write
+from psdb.terminal.progress import Progress
 from psdb_base.collection_definitions import STORED_FUNCTIONS
 from psdb_base.documents import order
 from psdb_base.documents.values import Document

@@ -14,7 +14,6 @@ from typing import Final
 
 from msgspec import msgpack
 
-from psdb.cli.progress import Progress
 from psdb.recovery.journal_listing import MemberLog
 from psdb.recovery.undo.changes import Changes, Step
 from psdb.recovery.undo.collated_ids import CollatedIds
@@ -23,6 +22,7 @@ from psdb.recovery.undo.lineage import Part, is_staging
 from psdb.recovery.undo.mistake import Mistake
 from psdb.recovery.undo.replay import Replay
 from psdb.recovery.undo.selection import REBUILDING
+from psdb.terminal.progress import Progress
 from psdb_store.log.segments import entry_index
 from psdb_store.repair.salvage import Salvage
 

@@ -15,14 +15,14 @@ from typing import Final, NamedTuple
 import orjson
 from msgspec import Struct
 
-from psdb.cli.columns import columns
-from psdb.cli.messages import print_line
 from psdb.recovery import journal_listing
 from psdb.recovery.journal_listing import Command, Filter, MemberLog, Operation, printable
 from psdb.recovery.orphans import may_concern_orphans
 from psdb.recovery.times import cluster_text, wall_text
 from psdb.recovery.undo.entries import Entry, RawEffect
 from psdb.recovery.undo.names import name_of
+from psdb.terminal.columns import columns
+from psdb.terminal.messages import print_line
 from psdb_base.documents.values import Document
 from psdb_base.encoding.extjson import EXACT, from_json
 from psdb_store.log import commands

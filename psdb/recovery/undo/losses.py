@@ -8,9 +8,9 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final
 
-from psdb.cli.progress import Progress
-from psdb.launch.data_directory import DirectoryError
-from psdb.recovery import backup_files, restore_origin
+from psdb.directory import backup_files
+from psdb.directory.data_directory import DirectoryError
+from psdb.recovery import restore_origin
 from psdb.recovery.journal_listing import MemberLog
 from psdb.recovery.journals import Source
 from psdb.recovery.times import wall_text
@@ -21,6 +21,7 @@ from psdb.recovery.undo.history import History
 from psdb.recovery.undo.lineage import CATALOG_EFFECT, Lineage, catalog_effects
 from psdb.recovery.undo.mistake import Mistake
 from psdb.recovery.undo.selection import TimeRange
+from psdb.terminal.progress import Progress
 from psdb_base.documents.order import Collation
 from psdb_base.documents.values import Document
 from psdb_store.errors import StorageDamagedError

@@ -9,7 +9,6 @@ from typing import Any
 
 from pymongo import MongoClient
 
-from psdb.cli.progress import Progress
 from psdb.recovery.times import cluster_text
 from psdb.recovery.undo import paths, targets
 from psdb.recovery.undo.definitions import Completion
@@ -21,6 +20,7 @@ from psdb.recovery.undo.report import TITLE, Report, Tally, counted, say
 from psdb.recovery.undo.reversal import Reversal
 from psdb.recovery.undo.selection import REBUILDING
 from psdb.recovery.undo.writer import Writer, batches
+from psdb.terminal.progress import Progress
 
 
 class Plan:

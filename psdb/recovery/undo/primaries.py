@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from pymongo import MongoClient
 
-from psdb.launch.data_directory import DirectoryError
+from psdb.directory.data_directory import DirectoryError
 from psdb.recovery.journal_listing import log_name
 from psdb.recovery.journals import Source
 from psdb.recovery.undo import server

@@ -11,12 +11,12 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO, Final
 
-from psdb.cli.messages import print_line
-from psdb.cli.progress import Progress
 from psdb.recovery.undo import paths
 from psdb.recovery.undo.reversal import Reversal
-from psdb.tools.transfer.extended_json.writer import to_json, write_json
-from psdb.tools.transfer.options import ExportOptions
+from psdb.terminal.messages import print_line
+from psdb.terminal.progress import Progress
+from psdb.transfer.extended_json.writer import to_json, write_json
+from psdb.transfer.options import ExportOptions
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode
 from psdb_store.files.directory_names import directory_name

@@ -20,13 +20,14 @@ from typing import Any, Final
 from pymongo import MongoClient
 from pymongo.errors import ConnectionFailure, OperationFailure
 
-from psdb.cli.tls_options import tool_flags
+from psdb.client import connecting
+from psdb.client.addresses import addresses_of
+from psdb.directory import cluster_file, data_directory, server_file
+from psdb.directory.data_directory import DirectoryError
 from psdb.embedded import lease
-from psdb.launch import cluster_file, data_directory, server_file
-from psdb.launch.data_directory import DirectoryError
+from psdb.embedded import serving as directories
+from psdb.launch.options.tls_options import tool_flags
 from psdb.recovery.journals import Source
-from psdb.tools import connecting, directories
-from psdb.tools.addresses import addresses_of
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 from psdb_store.files.inventory import take_inventory

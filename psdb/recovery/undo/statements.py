@@ -15,7 +15,7 @@ from typing import Final, Literal
 import bson
 
 from psdb.recovery.undo.reversal import Reversal, key_filter
-from psdb.tools.transfer.raw_documents import encode_document, raw_document
+from psdb.transfer.raw_documents import encode_document, raw_document
 from psdb_base import undo_marks
 from psdb_base.documents.order import identical
 from psdb_base.documents.values import MISSING, Document

@@ -14,7 +14,6 @@ from pymongo.client_session import ClientSession
 from pymongo.errors import NetworkTimeout, OperationFailure, WriteConcernError, WriteError
 from pymongo.write_concern import WriteConcern
 
-from psdb.cli.messages import error_summary
 from psdb.recovery.undo import paths
 from psdb.recovery.undo.changes import Change, id_of
 from psdb.recovery.undo.paths import Path
@@ -27,7 +26,8 @@ from psdb.recovery.undo.statements import (
     verb_of,
 )
 from psdb.recovery.undo.targets import Target
-from psdb.tools.transfer.raw_documents import encode_document, raw_document
+from psdb.terminal.messages import error_summary
+from psdb.transfer.raw_documents import encode_document, raw_document
 from psdb_base import undo_marks
 from psdb_base.collection_definitions import durable
 from psdb_base.documents import order

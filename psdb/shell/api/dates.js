@@ -1,7 +1,7 @@
 // `Date` and `ISODate`, with mongosh's results.
 //
 // QuickJS reads other date formats than mongosh does, and misplaces the local times around a change
-// to or from daylight saving time. The host therefore does both; see `psdb/tools/dates.py`.
+// to or from daylight saving time. The host therefore does both; see `psdb/notation/dates.py`.
 
 const host = require("host");
 const { refusingMissing } = require("refusals");

@@ -14,11 +14,11 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
-from psdb.cli.options import as_document, parse
+from psdb.directory.layout import Layout
+from psdb.directory.shape import Shape
 from psdb.launch.child_arguments import command_line
-from psdb.launch.layout import Layout
+from psdb.launch.options.parsing import as_document, parse
 from psdb.launch.serve import store_options
-from psdb.launch.shape import Shape
 from psdb_base.encoding.bson_codec import encode
 from psdb_wire.frames import build_op_msg
 from support.forking import run_psdb
@@ -226,7 +226,7 @@ def test_counting_decodes_nothing(server: Server) -> None:
 
 @pytest.mark.parametrize(("cores", "routers"), [(3, 3), (64, 8)])
 def test_routers_auto_follows_the_core_count(monkeypatch, cores, routers):
-    from psdb.cli import options
+    from psdb.launch.options import parsing as options
 
     monkeypatch.setattr("os.sched_getaffinity", lambda _: range(cores), raising=False)
     assert options.parse(["up", "--routers", "auto"]).routers == routers

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 from pymongo import MongoClient
 
-from psdb.cli.config_file import expanded
-from psdb.cli.config_reader import ConfigError
-from psdb.cli.options import parse
+from psdb.directory.layout import Layout
+from psdb.directory.shape import Shape
 from psdb.launch.child_arguments import command_line
-from psdb.launch.layout import Layout
-from psdb.launch.shape import Shape
+from psdb.launch.options.config_file import expanded
+from psdb.launch.options.config_reader import ConfigError
+from psdb.launch.options.parsing import parse
 from support.errors import code_of
 from support.servers import Server
 

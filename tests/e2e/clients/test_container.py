@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from pymongo import MongoClient
 
-from psdb.cli.options import parse
 from psdb.container.command_lines import as_psdb
 from psdb.container.entrypoint import main
+from psdb.launch.options.parsing import parse
 from support.downloads import use_mongosh
 from support.replication_kit import free_ports
 from support.servers import Server

@@ -15,11 +15,11 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
 from e2e.cluster.up import Cluster
-from psdb.cli.options import parse
 from psdb.container import command_lines, health, health_settings
 from psdb.container.command_lines import as_psdb
 from psdb.container.entrypoint import main
-from psdb.launch.key_file import write_key
+from psdb.directory.key_file import write_key
+from psdb.launch.options.parsing import parse
 from support.certificates import Authority
 from support.downloads import use_mongosh
 from support.forking import run_psdb

@@ -12,7 +12,7 @@ import pytest
 from pymongo import MongoClient
 
 from psdb.cli import main
-from psdb.cli.options import parse
+from psdb.launch.options.parsing import parse
 from support.forking import run_psdb
 from support.servers import Server
 

@@ -316,7 +316,7 @@ def test_each_advice_has_a_case() -> None:
     """Advice is a flag after a verb or a preposition. An error in the flags asks to omit one."""
     pattern = re.compile(r"(?:\w+,? )?(?:add|give|with|choose a|example|separator:) --\w+")
     covered = [case.before + case.advice for case in CASES]
-    package, missing = ROOT / "psdb/tools/transfer", []
+    package, missing = ROOT / "psdb/transfer", []
     for path in package.glob("[citpew]*/*.py"):
         if path.parent.name != "exporting" and "writer" not in path.name:
             for node in ast.walk(ast.parse(path.read_text())):

@@ -10,7 +10,7 @@ import pytest
 from pymongo import MongoClient
 
 from psdb.cli import main
-from psdb.launch.key_file import write_key
+from psdb.directory.key_file import write_key
 from support.backup_kit import good, psdb
 from support.manual_cluster import ByHand, fill, good_documents
 from support.servers import Server

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from psdb.launch.key_file import KeyFileError, read_keys, write_key
+from psdb.directory.key_file import KeyFileError, read_keys, write_key
 from support.servers import Server
 
 GOOD = {

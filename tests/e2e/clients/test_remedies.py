@@ -13,7 +13,7 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
-from psdb.tools import status
+from psdb.status import rendering as status
 from psdb_server.auth.relay_rules import MONITORING
 from support.certificates import Authority
 from support.errors import code_of

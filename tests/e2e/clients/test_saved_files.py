@@ -2,8 +2,10 @@
 
 import pytest
 
-from psdb.cli import config_file, program
-from psdb.launch import first_user, key_file
+from psdb.cli import program
+from psdb.directory import key_file
+from psdb.launch import first_user
+from psdb.launch.options import config_file
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -15,12 +15,12 @@ from pymongo.errors import OperationFailure
 
 from e2e.cluster.up import Cluster
 from e2e.dashboard.dashboards import Dashboard
-from psdb.cli.options import parse
-from psdb.cli.passwords import without_passwords
+from psdb.directory.layout import Layout
+from psdb.directory.shape import Shape
 from psdb.launch.child_arguments import command_line
-from psdb.launch.layout import Layout
-from psdb.launch.shape import Shape
-from psdb.tools import status
+from psdb.launch.options.parsing import parse
+from psdb.status import rendering as status
+from psdb.terminal.passwords import without_passwords
 from support import processes
 from support.servers import Server
 from support.waiting import wait_until

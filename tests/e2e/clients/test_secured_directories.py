@@ -15,8 +15,8 @@ from pymongo import MongoClient
 
 import psdb
 from e2e.cluster.up import Cluster
-from psdb.cli.options import parse
-from psdb.launch.key_file import write_key
+from psdb.directory.key_file import write_key
+from psdb.launch.options.parsing import parse
 from support.backup_kit import good
 from support.errors import code_of
 from support.forking import run_psdb

@@ -16,11 +16,11 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
-from psdb.tools.addresses import addresses_of
-from psdb.tools.balancing import failed_tasks
-from psdb.tools.health import Servers
-from psdb.tools.status import render
-from psdb.tools.status_report import member_rows
+from psdb.client.addresses import addresses_of
+from psdb.status.balancing import failed_tasks
+from psdb.status.health import Servers
+from psdb.status.rendering import render
+from psdb.status.report import member_rows
 from support.forking import run_psdb
 from support.servers import Server
 from support.waiting import wait_until

@@ -18,10 +18,10 @@ from python_calamine import CalamineWorkbook
 from xlsxwriter import Workbook
 
 from e2e.cluster.up import Cluster
-from psdb.tools.transfer import spool
-from psdb.tools.transfer.cells.forms import format_cell, is_cell_of, worksheet_cell
-from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.raw_documents import collection_uuid
+from psdb.transfer import spool
+from psdb.transfer.cells.forms import format_cell, is_cell_of, worksheet_cell
+from psdb.transfer.errors import TransferError
+from psdb.transfer.raw_documents import collection_uuid
 from psdb_base.documents import order
 from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
 from support.export_kit import psdb

@@ -17,8 +17,8 @@ from pathlib import Path
 import psutil
 
 from psdb.cli import main
+from psdb.directory import stored_addresses
 from psdb.launch.cluster_setup import ClusterBootstrap
-from psdb.recovery import stored_addresses
 from psdb_world.real import RealDisk
 
 CHANGES = ("addShard", "replSetInitiate", "replSetReconfig")

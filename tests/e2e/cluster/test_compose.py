@@ -11,8 +11,8 @@ from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
 from e2e.cluster.namespaces import ROOT, Network, Service, read_compose, why_not
-from psdb.cli import options
 from psdb.container import user
+from psdb.launch.options import parsing as options
 from support.sources import PACKAGES
 from support.waiting import wait_until
 

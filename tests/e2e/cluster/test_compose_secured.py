@@ -13,7 +13,7 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
 from e2e.cluster.namespaces import ROOT, Network, interpolate, read_compose, why_not
-from psdb.cli import options
+from psdb.launch.options import parsing as options
 from psdb_store.files import secured_mark
 from support.backup_kit import good
 from support.waiting import wait_until

@@ -21,8 +21,8 @@ from pymongo import MongoClient
 
 import psdb
 from e2e.cluster.up import Cluster
-from psdb.launch.layout import Layout
-from psdb.launch.shape import Shape
+from psdb.directory.layout import Layout
+from psdb.directory.shape import Shape
 from psdb_world.files.file_lock import is_locked
 from support import tls_kit
 from support.certificates import Authority

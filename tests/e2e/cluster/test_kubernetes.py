@@ -18,8 +18,8 @@ from pymongo.errors import OperationFailure
 
 from e2e.cluster.namespaces import ROOT, Network, why_not
 from e2e.cluster.up import Cluster
-from psdb.cli import options
-from psdb.launch.key_file import write_key
+from psdb.directory.key_file import write_key
+from psdb.launch.options import parsing as options
 from support.replication_kit import free_ports
 
 pytestmark = pytest.mark.long

@@ -10,7 +10,7 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.namespaces import ETC_NETNS, ROOT, Network, ip, why_not
-from psdb.launch.key_file import write_key
+from psdb.directory.key_file import write_key
 from support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.changes_network, pytest.mark.timeout(600)]

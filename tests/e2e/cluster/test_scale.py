@@ -12,11 +12,11 @@ import pytest
 from msgspec.structs import replace
 
 from e2e.cluster.up import Cluster
+from psdb.directory.key_file import read_keys
+from psdb.directory.layout import Layout
+from psdb.directory.shape import Shape
 from psdb.launch import cache_size
 from psdb.launch.cluster_setup import ClusterBootstrap
-from psdb.launch.key_file import read_keys
-from psdb.launch.layout import Layout
-from psdb.launch.shape import Shape
 from psdb_wire.handshake import member_handshake
 from psdb_world.real import real_world
 from support.forking import run_psdb

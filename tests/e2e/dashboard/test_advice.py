@@ -12,8 +12,8 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.dashboard.dashboards import Dashboard
+from psdb.client import topology
 from psdb.testing import ShardedCluster
-from psdb.tools import topology
 from support.browser import Browser
 from support.waiting import wait_until
 

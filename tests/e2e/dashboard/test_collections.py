@@ -11,7 +11,7 @@ from pymongo.database import Database
 from e2e.dashboard.dashboards import Dashboard
 from e2e.dashboard.pages import MARKUP, Page
 from psdb.dashboard.data.index_advice import suggest_indexes
-from psdb.tools.notation import parse
+from psdb.notation.parser import parse
 from support.servers import Server
 from support.waiting import wait_until
 

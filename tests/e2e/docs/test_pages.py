@@ -85,7 +85,7 @@ def test_every_package_is_described() -> None:
 
 def flags_of(command: str) -> set[str]:
     """Return the flags that `psdb COMMAND --help` shows."""
-    from psdb.cli.options import build_parser
+    from psdb.launch.options.parsing import build_parser
 
     parser = build_parser()
     (choices,) = (
@@ -115,7 +115,7 @@ def test_every_flag_is_described_and_no_other() -> None:
 
 
 def test_documented_command_lines_parse() -> None:
-    from psdb.cli.options import build_parser
+    from psdb.launch.options.parsing import build_parser
 
     lines = [
         line
@@ -138,7 +138,7 @@ def test_error_names_match_their_codes() -> None:
 
 
 def test_documented_defaults_match_the_code() -> None:
-    from psdb.cli.server_options import DEFAULT_PORTS
+    from psdb.launch.options.server_options import DEFAULT_PORTS
     from psdb_store.files.checkpoint_schedule import CheckpointSchedule
     from psdb_store.options import StoreOptions
 
@@ -160,8 +160,10 @@ def test_the_changelog_begins_with_the_reported_version() -> None:
 
 
 def test_every_exit_code_is_described() -> None:
-    from psdb.cli import failures, options, program
+    from psdb.cli import program
     from psdb.launch import serve
+    from psdb.launch.options import parsing as options
+    from psdb.terminal import failures
 
     codes = {0, 1, options.EXIT_BAD_OPTIONS}
     for module in (failures, program, serve):

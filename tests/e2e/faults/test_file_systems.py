@@ -7,8 +7,8 @@ import subprocess
 import pytest
 from pymongo import MongoClient
 
-from psdb.launch.data_directory import DirectoryError
-from psdb.recovery.backup_files import create_empty
+from psdb.directory.backup_files import create_empty
+from psdb.directory.data_directory import DirectoryError
 from psdb_shardsvr.pipelines import spill
 from psdb_world.real import RealDisk, real_world
 from support.servers import Server

@@ -28,8 +28,8 @@ from e2e.formats.deployments import (
     version_of,
     write_and_retry,
 )
+from psdb.status import rendering as status
 from psdb.testing import Standalone
-from psdb.tools import status
 from psdb_base.version import PSDB_VERSION
 from psdb_store.options import StoreOptions
 from psdb_wire.protocol import UPGRADE_PATH

@@ -21,7 +21,7 @@ from e2e.formats.deployments import (
     start_set,
     write_and_retry,
 )
-from psdb.tools import status
+from psdb.status import rendering as status
 from psdb_base.encoding.bson_codec import encode
 from psdb_wire.protocol import UPGRADE_PATH
 from support.forking import PSDB

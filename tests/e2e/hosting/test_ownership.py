@@ -14,8 +14,8 @@ import pytest
 
 import psdb
 from psdb.container import entrypoint, user
-from psdb.launch import data_directory
-from psdb.launch.key_file import write_key
+from psdb.directory import data_directory
+from psdb.directory.key_file import write_key
 from support.forking import run_psdb
 from support.replication_kit import free_ports
 

@@ -3,8 +3,8 @@
 import pytest
 from pymongo import MongoClient
 
-from psdb.cli.options import parse
 from psdb.launch import cache_size
+from psdb.launch.options.parsing import parse
 from psdb.launch.serve import store_options
 from psdb_query.stages.model import Run
 from support.servers import Server

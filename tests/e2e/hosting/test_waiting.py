@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from psdb.cli.options import parse
 from psdb.container import initdb
 from psdb.launch import activity
+from psdb.launch.options.parsing import parse
 from psdb.launch.ports import Ports
 from psdb.testserver import deployment
 from psdb.testserver.control_service import DeploymentError
@@ -33,7 +33,7 @@ with_and_without_progress = pytest.mark.parametrize("has_progress", [True, False
 @with_and_without_progress
 def test_fork(tmp_path, has_progress):
     program = f"""{WORK}
-from psdb.cli.options import parse
+from psdb.launch.options.parsing import parse
 from psdb.launch import daemon
 daemon.START_SECONDS_MAX = {LIMIT_SECONDS}
 with daemon.managed(parse(["up", "--fork", "--logpath", sys.argv[1]])) as report_ready:

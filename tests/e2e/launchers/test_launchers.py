@@ -19,7 +19,7 @@ import trustme
 from pymongo import MongoClient
 
 import psdb
-from psdb.cli.options import parse
+from psdb.launch.options.parsing import parse
 from psdb.mongod.command_line import CommandLine, as_psdb
 from psdb.mongod.link import write_launchers
 from psdb.mongod.program import main

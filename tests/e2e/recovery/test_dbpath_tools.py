@@ -18,8 +18,8 @@ from pymongo import MongoClient
 import psdb
 from e2e.cluster.up import Cluster
 from e2e.dashboard.dashboards import Dashboard
-from psdb.cli.options import parse
-from psdb.tools.directories import serving
+from psdb.embedded.serving import serving
+from psdb.launch.options.parsing import parse
 from support.servers import Server
 from support.waiting import wait_until
 

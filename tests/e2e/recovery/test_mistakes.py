@@ -11,7 +11,7 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
 from e2e.cluster.up import Cluster
-from psdb.launch import data_directory
+from psdb.directory import data_directory
 from psdb.recovery import repair
 from support.backup_kit import good
 from support.backup_kit import psdb as tool

@@ -12,10 +12,10 @@ from bson.datetime_ms import DatetimeMS
 from bson.raw_bson import RawBSONDocument
 
 import psdb
-from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.importing.reader import read_input
-from psdb.tools.transfer.options import ReadOptions
-from psdb.tools.transfer.raw_documents import RAW_OPTIONS
+from psdb.transfer.errors import TransferError
+from psdb.transfer.importing.reader import read_input
+from psdb.transfer.options import ReadOptions
+from psdb.transfer.raw_documents import RAW_OPTIONS
 from psdb_store.files.data_file import deletion_line, header_line, record_line
 from psdb_store.log.lines import seal
 from support.forking import run_psdb

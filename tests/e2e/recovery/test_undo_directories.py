@@ -9,7 +9,7 @@ import sys
 import pytest
 
 import psdb
-from psdb.launch import server_file
+from psdb.directory import server_file
 from psdb_store.log import history
 from support import tls_kit
 from support.backup_kit import good

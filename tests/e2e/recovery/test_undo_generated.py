@@ -12,7 +12,7 @@ import pytest
 from pymongo import DeleteMany, DeleteOne, InsertOne, MongoClient, ReplaceOne, UpdateMany, UpdateOne
 from pymongo.errors import OperationFailure
 
-from psdb.launch import cluster_file
+from psdb.directory import cluster_file
 from psdb.recovery.undo import primaries, writer
 from psdb_base.encoding import bson_codec
 from support.slices import long, seeds

@@ -8,7 +8,8 @@ import pytest
 from pymongo import UpdateOne
 from pymongo.errors import NotPrimaryError
 
-from psdb.recovery.undo import command, writer
+from psdb.recovery.undo import procedure as command
+from psdb.recovery.undo import writer
 from psdb_base import undo_marks
 from support.backup_kit import psdb as tool
 from support.slices import long

@@ -15,7 +15,7 @@ from pymongo.errors import OperationFailure
 
 from e2e.runbooks.fleet import USER, Fleet, Process, ReplicaSet, eventually
 from psdb.mongod.link import write_launchers
-from psdb.tools import status
+from psdb.status import rendering as status
 from support.errors import code_of
 from support.replication_kit import free_ports
 

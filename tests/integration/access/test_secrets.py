@@ -11,7 +11,7 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 from pymongo import MongoClient
 
-from psdb.cli.passwords import without_passwords
+from psdb.terminal.passwords import without_passwords
 from psdb_base.errors import Code
 from support.servers import RawClient, Server
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from pymongo.errors import OperationFailure, PyMongoError
 
-from psdb.launch.key_file import write_key
+from psdb.directory.key_file import write_key
 from support.replication_kit import Replicas
 from support.waiting import wait_until
 

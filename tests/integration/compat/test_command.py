@@ -6,9 +6,9 @@ import json
 
 import pytest
 
-from psdb.cli.options import parse
+from psdb.commands.compat import run
 from psdb.compat.cases import DATABASE
-from psdb.compat.command import run
+from psdb.launch.options.parsing import parse
 from psdb.testing import Standalone
 
 

@@ -19,8 +19,8 @@ import psdb
 from integration.sharding.writers import written
 from integration.sync.harness import snapshot
 from psdb.cli import main
+from psdb.status import rendering as status
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
-from psdb.tools import status
 from psdb_base.identifiers.addresses import split_address
 from support.errors import code_of
 from support.other_engines import other_engine

@@ -8,8 +8,8 @@ import threading
 import pytest
 
 from integration.sync.harness import Sync
-from psdb.cli.options import build_parser
-from psdb.sync import command
+from psdb.launch.options.parsing import build_parser
+from psdb.sync import actions as command
 from psdb.sync.job import RUN, read_request
 from support.errors import code_of
 from support.waiting import wait_until

@@ -6,12 +6,12 @@ import asyncio
 
 from bson.timestamp import Timestamp
 
-from psdb.cli.argument_types import set_address
-from psdb.launch.data_directory import DirectoryError
+from psdb.directory.data_directory import DirectoryError
+from psdb.directory.new_cluster import Placement
 from psdb.recovery import backup
-from psdb.recovery.new_cluster import Placement
 from psdb.recovery.restore import Restore
 from psdb.recovery.times import Limit
+from psdb.terminal.argument_types import set_address
 from psdb_base.errors import Code, MongoError
 from psdb_world.hybrid_clock import timestamp_to_int
 from sim.hosts.deployment import Cluster

@@ -13,7 +13,7 @@ from bson.binary import Binary
 from bson.int64 import Int64
 from msgspec.structs import replace
 
-from psdb.recovery.backup_files import clear
+from psdb.directory.backup_files import clear
 from psdb_base.errors import MongoError
 from psdb_server.commands import cluster_login
 from psdb_server.dispatch.command import Request

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from psdb.launch.data_directory import DirectoryError
+from psdb.directory.data_directory import DirectoryError
 from psdb.recovery import dates
 from psdb.recovery.times import cluster_text
 from psdb_world.hybrid_clock import timestamp_to_int

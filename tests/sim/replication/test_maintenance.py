@@ -13,10 +13,11 @@ from bson.binary import Binary
 from bson.int64 import Int64
 from msgspec.structs import replace
 
-from psdb.cli.progress import Progress
-from psdb.recovery import backup, backup_files
-from psdb.recovery.new_cluster import Placement
+from psdb.directory import backup_files
+from psdb.directory.new_cluster import Placement
+from psdb.recovery import backup
 from psdb.recovery.restore import Restore
+from psdb.terminal.progress import Progress
 from psdb_base.errors import MongoError
 from psdb_server.declarations.model import Kind, Role
 from psdb_server.declarations.table import DECLARATIONS

@@ -10,7 +10,7 @@ import asyncio
 import pytest
 from bson.int64 import Int64
 
-from psdb.launch.data_directory import DirectoryError
+from psdb.directory.data_directory import DirectoryError
 from psdb.recovery import journal_listing
 from psdb.recovery.times import Limit
 from psdb_base.errors import MongoError

@@ -7,8 +7,8 @@ import re
 
 import pytest
 
-from psdb.launch.data_directory import DirectoryError
-from psdb.recovery.new_config import initial_config
+from psdb.directory.data_directory import DirectoryError
+from psdb.directory.new_config import initial_config
 from psdb.recovery.times import Limit, parse_limit
 from sim.workloads.backups import take_backup
 from support.sim_backups import all_at, move_upper_half, restored_items, set_all

@@ -9,13 +9,13 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from psdb.cli.argument_types import set_address
+from psdb.directory.new_cluster import Placement
+from psdb.directory.new_config import seed_of
 from psdb.recovery import backup
 from psdb.recovery.journals import Source
-from psdb.recovery.new_cluster import Placement
-from psdb.recovery.new_config import seed_of
 from psdb.recovery.restore import Restore
 from psdb.recovery.times import Limit, parse_limit
+from psdb.terminal.argument_types import set_address
 from psdb_base.errors import Code, MongoError
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from psdb.dashboard.data.cell_text import read_like
 from psdb.dashboard.errors import BadRequestError
-from psdb.tools.notation import NotationError, parse
+from psdb.notation.parser import NotationError, parse
 from psdb_base.encoding.bson_codec import encode
 
 DAY = DatetimeMS(0)

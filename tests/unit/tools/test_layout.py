@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from psdb.cli.options import parse, shape_of
-from psdb.launch import data_directory
-from psdb.launch.layout import Layout, stored_shape
-from psdb.launch.shape import Shape
+from psdb.directory import data_directory
+from psdb.directory.layout import Layout, stored_shape
+from psdb.directory.shape import Shape
+from psdb.launch.options.parsing import parse, shape_of
 
 
 def ports() -> Callable[[], int]:

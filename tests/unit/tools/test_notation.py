@@ -22,10 +22,10 @@ from hypothesis import strategies as st
 
 from psdb.dashboard.data.document_text import editable_value, parse_any
 from psdb.dashboard.errors import BadRequestError
-from psdb.tools.constructors import CONSTRUCTORS
-from psdb.tools.notation import NotationError, OldForms, parse
-from psdb.tools.transfer.exporting.exporter import parse_argument
-from psdb.tools.transfer.extended_json.values import parse_value
+from psdb.notation.constructors import CONSTRUCTORS
+from psdb.notation.parser import NotationError, OldForms, parse
+from psdb.transfer.exporting.exporter import parse_argument
+from psdb.transfer.extended_json.values import parse_value
 
 OID = "65f0c0ffee0123456789abcd"
 

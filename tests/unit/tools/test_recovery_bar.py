@@ -5,7 +5,8 @@ import io
 import json
 import sys
 
-from psdb.cli import progress, recovery_bar
+from psdb.launch import recovery_bar
+from psdb.terminal import progress
 from psdb_store.engine import Engine
 from psdb_store.options import StoreOptions
 from psdb_world.real import real_world

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from psdb.launch.data_directory import DirectoryError
+from psdb.directory.data_directory import DirectoryError
 from psdb.recovery import dates
 from psdb_world.hybrid_clock import timestamp_to_int
 from sim.explorer.dataset import SHARDS, A, B

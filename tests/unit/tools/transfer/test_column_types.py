@@ -14,8 +14,8 @@ from bson.datetime_ms import DatetimeMS
 from hypothesis import given
 from hypothesis import strategies as st
 
-from psdb.tools.transfer.cells import kinds
-from psdb.tools.transfer.errors import TransferError
+from psdb.transfer.cells import kinds
+from psdb.transfer.errors import TransferError
 from support.transfer_kit import check, read
 
 

@@ -11,8 +11,8 @@ import pytest
 from bson import Binary, Code, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
 from bson.datetime_ms import DatetimeMS
 
-from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.workbooks import writer as workbook_writer
+from psdb.transfer.errors import TransferError
+from psdb.transfer.workbooks import writer as workbook_writer
 from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
 from support.transfer_kit import export, read, same_bson
 

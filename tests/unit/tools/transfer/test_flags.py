@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from psdb.cli.options import build_parser
-from psdb.tools.transfer import commands
-from psdb.tools.transfer.options import WriteOptions
+from psdb.commands import import_ as commands
+from psdb.launch.options.parsing import build_parser
+from psdb.transfer.options import WriteOptions
 
 
 def defaults(options: Any) -> set[str]:

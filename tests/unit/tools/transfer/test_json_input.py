@@ -10,8 +10,8 @@ import pytest
 from bson import Decimal128, Int64, MinKey, Regex, Timestamp, encode
 from bson.datetime_ms import DatetimeMS
 
-from psdb.tools.transfer.errors import TransferError, UsageError
-from psdb.tools.transfer.extended_json import reader as json_reader
+from psdb.transfer.errors import TransferError, UsageError
+from psdb.transfer.extended_json import reader as json_reader
 from psdb_base.documents.values import UNDEFINED
 from support.transfer_kit import check, read, same_bson
 

@@ -12,9 +12,9 @@ import pytest
 from bson import Binary, Decimal128, Int64, ObjectId
 from bson.datetime_ms import DatetimeMS
 
-from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.exporting.exporter import export_documents
-from psdb.tools.transfer.options import ExportOptions
+from psdb.transfer.errors import TransferError
+from psdb.transfer.exporting.exporter import export_documents
+from psdb.transfer.options import ExportOptions
 from psdb_base.encoding import bson_codec
 from support.transfer_kit import check, export, read, same_bson
 

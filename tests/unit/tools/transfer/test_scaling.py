@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from psdb.tools.transfer import spool
-from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.extended_json import reader as json_reader
-from psdb.tools.transfer.importing.reader import read_input
-from psdb.tools.transfer.options import ReadOptions
+from psdb.transfer import spool
+from psdb.transfer.errors import TransferError
+from psdb.transfer.extended_json import reader as json_reader
+from psdb.transfer.importing.reader import read_input
+from psdb.transfer.options import ReadOptions
 
 TEXT = "x" * 200
 FORMATS = {

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 import zstandard
 
-from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.importing.reader import read_input
-from psdb.tools.transfer.options import ReadOptions
+from psdb.transfer.errors import TransferError
+from psdb.transfer.importing.reader import read_input
+from psdb.transfer.options import ReadOptions
 from support.transfer_kit import check, read, same_bson
 
 CLEAN = "name,price,code\nlamp,1.5,007\nbed,200,12\n"

@@ -14,8 +14,8 @@ from bson import Binary
 from bson.datetime_ms import DatetimeMS
 from xlsxwriter import Workbook
 
-from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.extended_json import reader as json_reader
+from psdb.transfer.errors import TransferError
+from psdb.transfer.extended_json import reader as json_reader
 from support.import_memory import peak_of_import
 from support.transfer_kit import check, export, read, same_bson, xls
 

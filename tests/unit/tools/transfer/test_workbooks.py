@@ -12,8 +12,8 @@ import pytest
 from bson.datetime_ms import DatetimeMS
 from xlsxwriter import Workbook
 
-from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.workbooks import reader
+from psdb.transfer.errors import TransferError
+from psdb.transfer.workbooks import reader
 from support.transfer_kit import check, read, same_bson, xls
 
 ROWS = [

@@ -1,0 +1,1 @@
+"""Reaching a server, as the tools do."""

@@ -1,0 +1,1 @@
+"""The flags and the configuration file of a server."""

@@ -1,0 +1,1 @@
+"""Values as people type them: mongosh's notation, its constructors, and dates."""

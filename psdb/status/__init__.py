@@ -1,0 +1,10 @@
+"""The report of `psdb status`."""
+
+from typing import TYPE_CHECKING
+
+from psdb_base.gateways import submodule_loader
+
+if TYPE_CHECKING:
+    from psdb.status import rendering  # noqa: F401
+else:
+    __getattr__ = submodule_loader(__name__)

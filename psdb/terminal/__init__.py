@@ -1,0 +1,1 @@
+"""What a command shares with its user: arguments, messages, progress, errors and exit codes."""
