@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from psdb.terminal.errors import OpenError
 from psdb_base import optional
 from psdb_base.gateways import submodule_loader
 from psdb_base.version import PSDB_VERSION as __version__
@@ -19,10 +20,6 @@ else:
 
 # Without `open`, so that `from psdb import *` does not replace the built-in function.
 __all__ = ["OpenError", "__version__", "open_async"]
-
-
-class OpenError(RuntimeError):
-    """A data directory could not be opened. The message gives the reason."""
 
 
 def open(  # noqa: A001

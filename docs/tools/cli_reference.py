@@ -6,7 +6,7 @@ import argparse
 from collections.abc import Iterable
 from typing import Final
 
-from psdb.launch.options.parsing import build_parser
+from psdb.cli.program import build_parser
 
 # argparse has no public interface for listing the arguments of a parser.
 # ruff: noqa: SLF001
@@ -14,16 +14,17 @@ from psdb.launch.options.parsing import build_parser
 HEAD: Final = """# Command line
 
 `make docs` generates this page from the argument parser. `psdb COMMAND --help` has the same text.
-Every command that is not a server also takes `-v` or `--verbose`, which prints the traceback of
-an error.
+Every command that is not a server also takes `-v` or `--verbose`, which prints all warnings, and
+the traceback of an error.
 """
-VERBOSE: Final = ("`-v, --verbose`", "print a traceback for an error")
+VERBOSE: Final = ("`-v, --verbose`", "print all warnings, and a traceback for an error")
 SERVERS: Final = ("up", "router", "shardsvr", "configsvr")
-CLIENTS: Final = ("initiate", "status", "undo", "backup", "export", "import")
+CLIENTS: Final = ("status", "undo", "backup", "export", "import")
 SHARED_SECTIONS: Final = {
     "Server options": SERVERS,
     "Storage options": ("up", "shardsvr", "configsvr"),
-    "Connection options": CLIENTS,
+    "Address options": ("dashboard", *CLIENTS),
+    "Connection options": ("initiate", *CLIENTS),
     "Transfer options": ("export", "import"),
 }
 """Options that all commands of a group have in common are listed once, under these headings."""

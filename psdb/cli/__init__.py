@@ -1,4 +1,4 @@
-"""The `psdb` command line: option parsing, configuration files and terminal output."""
+"""The `psdb` command line."""
 
 from psdb.cli.program import main
 

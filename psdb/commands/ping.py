@@ -2,31 +2,40 @@
 
 from __future__ import annotations
 
+import argparse
 import ssl
 import sys
 from collections.abc import Callable
 from functools import partial
 
-from psdb.client import raw_connection
-from psdb.client.connecting import context
+from psdb.client import raw_connection, target_flags
+from psdb.terminal.arguments import Flags
+from psdb.terminal.errors import CommandError
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 
 
-def ping(addresses: list[str], timeout_seconds: float, *, ready: bool = False) -> int:
-    """Return 0 if one of the servers responds, otherwise 1.
+def declare(flags: Flags) -> None:
+    text = "address of the server; multiple addresses are tried in order"
+    flags.add("address HOST:PORT[,…]|URI", text, nargs="?")
+    text = "time to wait for a response (default: %(default)g)"
+    flags.add("--timeout SECONDS", text, type=float, default=5.0)
+    text = "fail unless the server can serve clients: a member must be primary or secondary, and "
+    flags.add("--ready", f"{text}a router must have a shard")
+    target_flags.declare(flags)
 
-    With `ready`, the server must also be able to serve clients.
-    """
+
+def run(options: argparse.Namespace) -> int:
+    """Return 0 if one of the servers responds, otherwise 1."""
+    target, ready = target_flags.target_of(options, options.address), options.ready
     try:
-        tls = context()
+        tls = target.tls_context()
     except OSError as error:
-        sys.stderr.write(f"psdb ping: cannot use the certificates: {error}\n")
-        return 1
-    for address in addresses:
+        raise CommandError(f"cannot use the certificates: {error}") from error
+    for address in target.hosts:
         try:
-            run = partial(_command, address, timeout_seconds, tls)
-            reply = _check_ready(run) if ready else run({"ping": 1, "$db": "admin"})
+            send = partial(_command, address, options.timeout, tls)
+            reply = _check_ready(send) if ready else send({"ping": 1, "$db": "admin"})
         except (OSError, MongoError) as error:
             sys.stderr.write(f"{address}: {error}\n")
             continue
@@ -37,14 +46,14 @@ def ping(addresses: list[str], timeout_seconds: float, *, ready: bool = False) -
     return 1
 
 
-def _check_ready(run: Callable[[Document], Document]) -> Document:
+def _check_ready(send: Callable[[Document], Document]) -> Document:
     """Return an ok reply if the server can serve clients, otherwise a reply with the reason."""
-    hello = run({"hello": 1, "$db": "admin"})
+    hello = send({"hello": 1, "$db": "admin"})
     if not any(map(hello.get, ("isWritablePrimary", "secondary", "arbiterOnly"))):
         return {"ok": 0.0, "errmsg": "neither primary nor secondary yet"}
     if hello.get("msg") != "isdbgrid":
         return hello
-    shards = run({"find": "shards", "limit": 1, "$db": "config"})
+    shards = send({"find": "shards", "limit": 1, "$db": "config"})
     if shards.get("code") == Code.UNAUTHORIZED:  # the shards cannot be checked without logging in
         return hello
     if shards.get("ok") == 1.0 and not shards["cursor"]["firstBatch"]:

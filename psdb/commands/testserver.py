@@ -1,4 +1,4 @@
-"""The `psdb testserver` command: a temporary deployment for a test suite in any language."""
+"""`psdb testserver`: a temporary deployment for a test suite in any language."""
 
 from __future__ import annotations
 
@@ -8,8 +8,13 @@ import os
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb.launch.fork_server import Main
+from psdb import testing
+from psdb.launch.options.parsing import parameters_of
+from psdb.launch.options.server_options import declare_parameters
+from psdb.launch.program import main
 from psdb.mongod.link import write_launchers
+from psdb.terminal import argument_types as types
+from psdb.terminal.arguments import Flags
 from psdb.testserver.run import run as run_service
 from psdb_base import mongodb_versions, optional
 from psdb_world.platforms import system
@@ -22,7 +27,40 @@ EXIT_NOT_FOUND: Final = 127
 URI_VARIABLE: Final = "MONGODB_URI"
 
 
-def run(options: argparse.Namespace, main: Main) -> int:
+def declare(flags: Flags) -> None:
+    flags.container.usage = "psdb testserver [OPTIONS] [-- COMMAND …]"
+    add, text = flags.exclusive().add, "start a replica set with N members (default: %(default)s)"
+    add("--members N", text, type=int, default=1)
+    add("--standalone", "start a standalone server")
+    add("--shards N", "start a sharded cluster with N shards", type=int, default=0)
+    add = flags.add
+    for name, text in (
+        ("replicas", "members in each shard"),
+        ("routers", "routers"),
+        ("configsvrs", "config servers"),
+    ):
+        add(f"--{name} N", f"with --shards, the number of {text} (default: 1)", type=int, default=1)
+    text = "port of the first server in the connection string (default: a free port)"
+    add("--port PORT", text, type=types.port, default=0)
+    text = "'none' skips fsync, which speeds up writes (default: %(default)s)"
+    add("--durability", text, choices=("disk", "none"), default="disk")
+    declare_parameters(flags)
+    text = "create a user, such as app:secret:readWrite@shop, and enforce authorization; the "
+    text += "connection string has the first user"
+    add("--user NAME:PASSWORD:ROLES", text, type=_user, dest="users", repeats=True)
+    add("--print-uri", "print only the connection string")
+    text = "command to run with MONGODB_URI and MONGOMS_SYSTEM_BINARY set; when it exits, the "
+    add("program COMMAND", f"{text}servers stop and their data is deleted", nargs="*")
+
+
+def _user(text: str) -> dict[str, Any]:
+    try:
+        return testing.users.parse(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+
+
+def run(options: argparse.Namespace) -> int:
     """Start the deployment, then run the given program or wait for a signal."""
 
     async def serve(service: Service) -> int:
@@ -49,7 +87,7 @@ def spec_of(options: argparse.Namespace) -> dict[str, Any]:
     found: dict[str, Any] = {
         "port": options.port,
         "durability": options.durability,
-        "parameters": options.parameters or {},
+        "parameters": parameters_of(options) or {},
         "users": options.users,
     }
     if options.standalone:

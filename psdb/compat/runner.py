@@ -10,6 +10,7 @@ from pymongo import MongoClient
 
 from psdb.compat.cases import DATABASE, Answers, Case, Collection, Effect, Topology
 from psdb.compat.connection import Connection
+from psdb.terminal.errors import CommandError
 from psdb_base.documents.values import Document, Symbol
 from psdb_server.declarations.model import Kind
 from psdb_server.declarations.table import declared
@@ -18,7 +19,7 @@ from psdb_server.dispatch.aliases import declared_name
 _CONCURRENT_READS: Final = 12
 
 
-class SetupError(Exception):
+class SetupError(CommandError):
     """The server rejected a command that prepares the collections of a case."""
 
 

@@ -13,6 +13,7 @@ from typing import Final
 
 from psdb.directory import data_directory
 from psdb.launch.first_user import VARIABLES, alias
+from psdb.terminal.errors import UsageError
 from psdb.terminal.messages import print_error
 
 _MARKER: Final = "credentials.empty"
@@ -30,14 +31,14 @@ def remove() -> bool:
 
 
 def check(dbpath: Path | None, *, are_empty: bool, has_auth: bool) -> None:
-    """Record the choice, or raise ValueError if empty variables may be a mistake."""
+    """Record the choice, or raise UsageError if empty variables may be a mistake."""
     if has_auth and dbpath is not None and (dbpath / _MARKER).exists():
         (dbpath / _MARKER).unlink()
     if has_auth or not are_empty:
         return
     problem = f"{' and '.join(VARIABLES)} are empty"
     if dbpath is None or (data_directory.has_data(dbpath) and not (dbpath / _MARKER).exists()):
-        raise ValueError(
+        raise UsageError(
             f"{problem}, which could open existing data to every client. Give them their values, "
             "or remove them if the server needs no root user"
         )

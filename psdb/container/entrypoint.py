@@ -14,21 +14,20 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from psdb import cli
+from psdb.cli import program as cli
 from psdb.container import empty_credentials, existing_volume, health_settings, reaper, user
 from psdb.container.command_lines import DATA, as_psdb, with_program
 from psdb.container.initdb import check_complete, initialize
 from psdb.container.scripts import SUFFIXES
 from psdb.directory import data_directory
-from psdb.directory.layout import stored_shape
 from psdb.launch import first_user
 from psdb.launch.environment import version_flags
 from psdb.launch.options.config_file import flag_value
-from psdb.launch.options.config_reader import ConfigError
-from psdb.launch.options.parsing import build_parser, parse
 from psdb.launch.options.server_options import DEFAULT_PORTS
+from psdb.launch.program import parse
 from psdb.mongod.link import PROGRAMS
 from psdb.mongod.program import main as launcher
+from psdb.terminal.errors import UsageError
 from psdb.terminal.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
 from psdb.terminal.messages import print_error
 from psdb.terminal.passwords import hide_passwords
@@ -64,7 +63,7 @@ def main(
                 return code
         elif arguments[0] == "psdb" and (output := _prepare_tool(arguments[1:])):
             return _run_as_root(arguments[1:], output)
-    except (ConfigError, ValueError) as error:
+    except ValueError as error:
         print_error(str(error))
         return EXIT_BAD_OPTIONS
     except (data_directory.DirectoryError, MongoError, OSError) as error:
@@ -80,7 +79,7 @@ def _prepare_tool(arguments: list[str]) -> Path | None:
     """Drop root privileges. Return the tool's output if root must write it for another user."""
     output = None
     if arguments and (option := _OUTPUTS.get(arguments[0])):
-        name = getattr(build_parser().parse_known_args(arguments)[0], option, None)
+        name = getattr(cli.parse(arguments), option, None)
         output = Path(name).absolute() if name else None
     dbpath = flag_value(arguments, "--dbpath")
     user.become_for_tool(arguments, Path(dbpath) if dbpath else None, output)
@@ -102,8 +101,7 @@ def _run_as_root(arguments: list[str], output: Path) -> int:
 def _prepare_server(
     arguments: list[str], root: tuple[str, str] | None, directory: Path, *, has_empty_root: bool
 ) -> int:
-    # The server prints the notices.
-    options = parse(arguments[1:], notify=False, stored_shape=stored_shape)
+    options = parse(arguments[1:], notify=False)  # the server prints the notices
     _check_topology(options)
     user.become_for_server(options)
     dbpath = None if options.command == "router" else Path(options.dbpath)
@@ -125,7 +123,7 @@ def _prepare_server(
 
 
 def _check_topology(options: argparse.Namespace) -> None:
-    """Raise ValueError, with the steps of a conversion, if `--replSet` meets a default volume."""
+    """Raise UsageError, with the steps of a conversion, if `--replSet` meets a default volume."""
     if not getattr(options, "replSet", ""):
         return
     path = Path(options.dbpath)
@@ -133,7 +131,7 @@ def _check_topology(options: argparse.Namespace) -> None:
         if data_directory.contains(path, "one process") and not data_directory.contains(
             path, "server"
         ):
-            raise ValueError(
+            raise UsageError(
                 f"{path} contains the single-process cluster of `psdb up --dbpath {path}`, which "
                 "cannot become a replica set in place. Nothing was changed. It has transactions "
                 "and change streams without --replSet. To move the data to a replica set:\n"

@@ -12,15 +12,16 @@ from pathlib import Path
 import psdb
 from psdb.directory import data_directory, secured_directory
 from psdb.launch import first_user
+from psdb.terminal.errors import UsageError
 
 
 def check(dbpath: Path, environment: Mapping[str, str]) -> None:
-    """Raise ValueError, with the steps that add a user, unless the volume is new or has one."""
+    """Raise UsageError, with the steps that add a user, unless the volume is new or has one."""
     if not first_user.has_only_alias(environment) or not data_directory.has_data(dbpath):
         return
     if secured_directory.marks(dbpath) or _has_user(dbpath):
         return
-    raise ValueError(
+    raise UsageError(
         f"{first_user.ALIAS_PREFIX}ROOT_* are set, but {dbpath} has data and no user, so every "
         "client could use it without a password. Nothing was changed. To add the user:\n"
         "  1. Start the container without these variables, and run:\n"

@@ -27,11 +27,10 @@ from psdb.directory import data_directory
 from psdb.directory.key_file import KeyFileError, read_keys
 from psdb.launch import activity, first_user
 from psdb.launch.activity import Patience
-from psdb.launch.child_arguments import tuning_flags, value_flags
-from psdb.launch.options import tls_options
 from psdb.launch.options.config_file import flag_value
+from psdb.launch.options.inheritance import Heirs, inherited
 from psdb.launch.options.parsing import shape_of
-from psdb.launch.options.server_options import DEFAULT_PORTS, STORAGE_FLAGS
+from psdb.launch.options.server_options import DEFAULT_PORTS, parser_of
 from psdb.mongod.command_line import MONGOD_PORT
 from psdb.terminal.exit_codes import EXIT_FAILED
 from psdb.terminal.messages import error_summary, print_error
@@ -108,16 +107,12 @@ def _temporary_server(options: argparse.Namespace, replica_set: str | None) -> l
     stores_port = replica_set is not None or options.command == "up"
     use_mongod_port = options.port in DEFAULT_PORTS.values() and not stores_port
     arguments = [options.command, "--port", str(MONGOD_PORT if use_mongod_port else options.port)]
-    arguments += ["--noauth", *value_flags(options, "dbpath", *STORAGE_FLAGS)]
-    arguments += tuning_flags(options)
+    arguments += ["--noauth", *inherited(options, Heirs.TEMPORARY, parser_of(options.command))]
     with suppress(KeyFileError):  # a script may be about to create the file
         if options.keyFile and read_keys(options.keyFile):
-            arguments += value_flags(options, "keyFile")
+            arguments += ["--keyFile", options.keyFile]
     if options.tls is not None:
-        arguments += tls_options.arguments_of(options)
         arguments += ["--tlsMode=allowTLS", "--clusterAuthMode=keyFile"]
-    if options.command == "up":
-        arguments += value_flags(options, "replset", "shards", "replicas", "configsvrs", "routers")
     return arguments if replica_set is None else [*arguments, "--replSet", replica_set]
 
 

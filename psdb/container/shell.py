@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import argparse
 import re
 import sys
 
-from psdb.cli import main
-from psdb.cli.shell_options import add_shell_flags
+from psdb.cli.program import main, parse
 
 
 def as_psdb(arguments: list[str]) -> list[str]:
@@ -18,11 +16,8 @@ def as_psdb(arguments: list[str]) -> list[str]:
         re.sub(r"""^(['"])((?:(?!\1).)*)\1$""", r"\2", word) if flag == "--eval" else word
         for flag, word in zip(["", *arguments], arguments, strict=False)
     ]
-    parser = argparse.ArgumentParser("mongosh", allow_abbrev=False)
-    add_shell_flags(parser)
-    options, rest = parser.parse_known_args(arguments)
-    first = options.addresses or next(iter(rest), "")
-    is_database = re.fullmatch(r"\w[\w-]*", first) and not options.host  # and not a host name
+    options = parse(["shell", *arguments])
+    is_database = re.fullmatch(r"\w[\w-]*", options.address or "") and not options.host
     return ["shell", *arguments, *(["--host", "127.0.0.1"] if is_database else [])]
 
 

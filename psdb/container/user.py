@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 
 from psdb.directory import cluster_file, data_directory
 from psdb.launch.options.parsing import shape_of
+from psdb.terminal.errors import UsageError
 from psdb.terminal.messages import print_error
 
 NAMES: Final = ("mongodb", "psdb")
@@ -53,7 +54,7 @@ def become_for_server(options: argparse.Namespace) -> None:
     """Make one of the image's users the owner of a server's directory, and switch to that user.
 
     Raises like `data_directory.require_whole`, before any change, if the server would refuse it,
-    or ValueError if the user could not read one of the server's files.
+    or UsageError if the user could not read one of the server's files.
     """
     if not _image_users():
         return
@@ -70,7 +71,7 @@ def become_for_server(options: argparse.Namespace) -> None:
     for path in _server_files(options):
         if path not in volume and not user.can_use(path, os.R_OK):
             remedy = shlex.join(["chown", f"{user.uid}:{user.gid}", str(path)])
-            raise ValueError(
+            raise UsageError(
                 f"the server runs as UID {user.uid}, which cannot read {path}. Run `{remedy}`, or "
                 "its equivalent on the host, and let that user enter the file's directory"
             )

@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
+from psdb.terminal.errors import UsageError
+
 _LOCAL_NAMES: Final = ("127.0.0.1", "localhost", "::1")
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
@@ -75,5 +77,5 @@ class OriginPolicy:
 def _configured(url: str, name: str) -> Origin:
     origin = parse_origin(url)
     if origin is None:
-        raise ValueError(f"bad --allowHost '{name}', expected [https://]HOST[:PORT]")
+        raise UsageError(f"bad --allowHost '{name}', expected [https://]HOST[:PORT]")
     return origin

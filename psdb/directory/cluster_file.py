@@ -10,6 +10,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from psdb.terminal.errors import UsageError
+from psdb.terminal.exit_codes import EXIT_FAILED
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files.durable import replace_file
 from psdb_world.real import RealDisk
@@ -44,7 +46,7 @@ class Process(Struct, frozen=True):
 def read(dbpath: Path) -> dict[str, Process]:
     """Return the processes by name; none if the file does not exist.
 
-    Raises StorageDamagedError, or ValueError for a newer format.
+    Raises StorageDamagedError, or UsageError for a newer format.
     """
     return _read(dbpath)[0]
 
@@ -62,7 +64,8 @@ def _read(dbpath: Path) -> tuple[dict[str, Process], bool]:
     try:
         document = msgspec.json.decode(path.read_bytes(), type=dict[str, Any])
         if document["format"] not in (FORMAT, _UNFINISHED):
-            raise ValueError(f"{path} has format {document['format']}, not {FORMAT}")
+            message = f"{path} has format {document['format']}, not {FORMAT}"
+            raise UsageError(message, exit_code=EXIT_FAILED)
         rows = msgspec.convert(document["processes"], list[Process])
     except FileNotFoundError:
         return {}, False

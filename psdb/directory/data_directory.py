@@ -21,6 +21,7 @@ from msgspec import Struct, field
 
 from psdb.directory import cluster_file, roster
 from psdb.directory.key_file import is_key
+from psdb.terminal.errors import CommandError, UsageError
 from psdb_base.errors import MongoError
 from psdb_store.damaged_member import healable_membership
 from psdb_store.errors import StorageDamagedError, in_use
@@ -73,7 +74,7 @@ class State(enum.Enum):
     MISMATCHED = "made of parts from another deployment or an earlier time"
 
 
-class DirectoryError(Exception):
+class DirectoryError(CommandError):
     """A directory cannot be used. The message gives the reason and the next command to run."""
 
 
@@ -251,14 +252,14 @@ def _check_usable(directory: Path) -> None:
 
 
 def check(directory: Path, expected: Kind) -> None:
-    """Raise like `_check_usable`, or ValueError if there is data of other kinds only."""
+    """Raise like `_check_usable`, or UsageError if there is data of other kinds only."""
     _check_usable(directory)
     if contains(directory, expected):
         return
     for kind, description in _DESCRIPTIONS.items():
         if contains(directory, kind):
             content = description.format(path=shlex.quote(str(directory)))
-            raise ValueError(f"{directory} contains {content}; or use another --dbpath")
+            raise UsageError(f"{directory} contains {content}; or use another --dbpath")
 
 
 # -- completeness ----------------------------------------------------------------------------------

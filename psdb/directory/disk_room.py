@@ -9,6 +9,7 @@ from typing import Final
 
 from psdb.directory import cluster_file
 from psdb.directory.layout import Layout
+from psdb.terminal.errors import UsageError
 from psdb_store.files import free_space
 from psdb_world.real import RealDisk
 
@@ -16,14 +17,14 @@ REMEDY: Final = "Free some space, or lower --replicas or --configsvrs"
 
 
 def require_for_new_members(layout: Layout) -> None:
-    """Raise ValueError if the members that a layout adds to the stored one do not fit."""
+    """Raise UsageError if the members that a layout adds to the stored one do not fit."""
     known = cluster_file.read(layout.dbpath)
     copies = {
         layout.directory(first): sum(member.name not in known for member in others)
         for first, *others in layout.replica_sets().values()
     }
     if problem := shortage(layout.dbpath, copies):
-        raise ValueError(f"{layout.dbpath} cannot grow: {problem}. {REMEDY}. Nothing was changed")
+        raise UsageError(f"{layout.dbpath} cannot grow: {problem}. {REMEDY}. Nothing was changed")
 
 
 def shortage(dbpath: Path, copies: Mapping[Path, int], begun: Iterable[Path] = ()) -> str | None:

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from psdb.terminal.errors import CommandError
 from psdb_base import libraries
 from psdb_base.text_files import TextError, decode, read_text_file
 from psdb_store.files.durable import replace_file
@@ -25,7 +26,7 @@ _BASE64: Final = re.compile(r"[A-Za-z0-9+/=]*")
 _BARE_KEY: Final = re.compile(r"[A-Za-z0-9+/= \t\n]*")
 
 
-class KeyFileError(ValueError):
+class KeyFileError(CommandError, ValueError):
     """A key file is unreadable, accessible to other users, or malformed."""
 
 

@@ -18,6 +18,7 @@ from psdb.directory import cluster_file, data_directory, roster
 from psdb.directory.cluster_file import FILE, HOST, KEY_FILE, Process
 from psdb.directory.key_file import is_key, write_key
 from psdb.directory.shape import Shape
+from psdb.terminal.errors import UsageError
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files.durable import make_durable_dirs
 from psdb_world.real import RealDisk
@@ -44,7 +45,7 @@ class Layout(Struct, frozen=True):
         """Plan a cluster, keeping the ports of the processes that already exist.
 
         New processes get consecutive ports from `port` on, or ports from `free_port` if it is 0.
-        Raises ValueError if the directory contains another kind of deployment or more processes.
+        Raises UsageError if the directory contains another kind of deployment or more processes.
         """
         known = cluster_file.read(dbpath)
         check_includes(shape, dbpath)
@@ -66,16 +67,16 @@ class Layout(Struct, frozen=True):
         """Return the layout with further shards, each with as many members as the first.
 
         The new processes come last, because a process's position determines its metrics port.
-        `choose_port` is given the ports that are taken. Raises ValueError for an invalid count.
+        `choose_port` is given the ports that are taken. Raises UsageError for an invalid count.
         The `removed` shards keep their place in the layout, but do not count.
         """
         if not self.of_role("router"):
-            raise ValueError(f"{self.dbpath} contains a replica set, which has no shards")
+            raise UsageError(f"{self.dbpath} contains a replica set, which has no shards")
         sets = self.replica_sets()
         shape = Shape(shards=count + removed, replicas=len(sets["shard0"]))
         shape.check()
         if count < (present := len(sets) - 1 - removed):
-            raise ValueError(
+            raise UsageError(
                 f"the cluster has {present} shards, and their number cannot be lowered; "
                 "removeShard moves the data off a shard"
             )
@@ -153,12 +154,12 @@ class Layout(Struct, frozen=True):
 
 
 def check_includes(shape: Shape, dbpath: Path) -> None:
-    """Raise ValueError if a directory's layout has processes that a shape lacks."""
+    """Raise UsageError if a directory's layout has processes that a shape lacks."""
     known = cluster_file.read(dbpath)
     names = [name for name, _, _ in shape.processes()]
     if missing := [name for name in known if name not in names]:
         flags = Layout(dbpath, tuple(known.values())).flags
-        raise ValueError(
+        raise UsageError(
             f"{dbpath} contains a cluster that also has {', '.join(missing)}: start it with "
             f"`psdb up {flags}` or higher counts and this --dbpath, or use another one"
         )

@@ -25,7 +25,7 @@ from pathlib import Path
 
 from psdb.directory import data_directory
 from psdb.directory.data_directory import DISK
-from psdb.launch.options.server_options import authenticates_servers
+from psdb.terminal.errors import UsageError
 from psdb.terminal.messages import print_error
 from psdb_store.errors import is_disk_full
 from psdb_store.files import secured_mark
@@ -45,17 +45,17 @@ def marks(directory: Path) -> list[Path]:
 def apply(options: argparse.Namespace) -> None:
     """Set `auth`, `markSecured` and `marks_at_first_user` as the directory requires.
 
-    Raises ValueError if the server must not start with these options.
+    Raises UsageError if the server must not start with these options.
     """
     if options.command == "router":
         return
     is_waived = options.noauth and not options.asMongod
     if not options.auth and not is_waived and (found := marks(Path(options.dbpath))):
         if options.command != "up" or options.asMongod or options.transitionToAuth:
-            raise ValueError(_refusal(options, found))
+            raise UsageError(_refusal(options, found))
         options.auth = True
     if options.auth and not options.asMongod:
-        options.markSecured = options.markSecured or authenticates_servers(options)
+        options.markSecured = options.markSecured or options.authenticates_servers
         options.marks_at_first_user = not options.markSecured
 
 

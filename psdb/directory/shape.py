@@ -10,6 +10,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from psdb.terminal.errors import UsageError
+
 MEMBERS_MAX: Final = 50
 
 
@@ -55,7 +57,7 @@ class Shape(Struct, frozen=True):
         return minimal and not self.replica_set
 
     def check(self) -> None:
-        """Raise ValueError, naming the flag, if a count is invalid."""
+        """Raise UsageError, naming the flag, if a count is invalid."""
         for flag, number in (
             ("replicas", self.replicas),
             ("shards", self.shards),
@@ -63,9 +65,9 @@ class Shape(Struct, frozen=True):
             ("routers", self.routers),
         ):
             if not 1 <= number <= MEMBERS_MAX:
-                raise ValueError(f"--{flag} must be between 1 and {MEMBERS_MAX}, got {number}")
+                raise UsageError(f"--{flag} must be between 1 and {MEMBERS_MAX}, got {number}")
             if self.replica_set and flag != "replicas" and number != 1:
-                raise ValueError(f"--{flag} cannot be used with --replset")
+                raise UsageError(f"--{flag} cannot be used with --replset")
 
     def processes(self) -> list[tuple[str, str, str]]:
         """Return (name, role, replica set) of each process, client-facing processes first."""

@@ -20,10 +20,9 @@ from msgspec.structs import replace
 from psdb.directory import backup_files, data_directory
 from psdb.directory.backup_files import SINGLE
 from psdb.directory.data_directory import BACKUP_INDEX, CONFIG
+from psdb.directory.members import latest_members, stopped_members
 from psdb.directory.new_cluster import NewCluster, Placement, detach
 from psdb.launch.cluster import host_of
-from psdb.recovery.backup import stopped_members
-from psdb.recovery.restore import latest_members
 from psdb_store.engine import Engine
 from psdb_store.files.inventory import JOURNAL, Inventory, take_inventory
 from psdb_store.log.hard_state import HardState

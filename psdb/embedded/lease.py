@@ -16,7 +16,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from psdb import OpenError
 from psdb.embedded import runtime_directory
 from psdb.embedded.directory import (
     ALREADY_SERVED,
@@ -37,6 +36,7 @@ from psdb.embedded.directory import (
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.environment import server_environment
 from psdb.paths import with_home_expanded
+from psdb.terminal.errors import OpenError
 from psdb.terminal.progress import is_terminal
 from psdb_base import mongodb_versions
 from psdb_world.files.file_lock import is_locked

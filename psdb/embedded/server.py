@@ -23,7 +23,7 @@ from psdb.embedded import directory as files
 from psdb.embedded import runtime_directory
 from psdb.embedded.leases import Leases
 from psdb.embedded.opening import Opening, for_application, for_reader
-from psdb.launch.options.parsing import as_document, build_up_parser, parse
+from psdb.launch.options.parsing import as_document, parse
 from psdb.launch.serve import serve
 from psdb.terminal.messages import print_error
 from psdb_base.errors import Code, MongoError
@@ -75,7 +75,7 @@ def run(
             arguments += ["--durability", "none"]
         if is_reader:
             arguments += ["--setParameter", f"{_EXPIRY}=false"]
-        options = parse(arguments, None if opening.is_standalone else build_up_parser())
+        options = parse(arguments)
         options.detached, options.oplog_end = opening.detached, opening.oplog_end
         host = _Host(directory, opening, {runtime: lock}, log)
         document = as_document(options, arguments)

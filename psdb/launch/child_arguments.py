@@ -1,4 +1,4 @@
-"""Command lines of the servers that `psdb up` and the container's initialization start."""
+"""Command lines of the servers that `psdb up` starts."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Final
 from psdb.directory import data_directory
 from psdb.directory.layout import Layout, Process
 from psdb.launch import cache_size
-from psdb.launch.options import tls_options
-from psdb.launch.options.server_options import STORAGE_FLAGS
+from psdb.launch.options.inheritance import Heirs, inherited
+from psdb.launch.options.server_options import parser_of
 
 _LOCALHOST_EXCEPTION: Final = "enableLocalhostAuthBypass"
 
@@ -18,33 +18,23 @@ def command_line(options: argparse.Namespace, layout: Layout, process: Process) 
     """Return the arguments of one process of the cluster that `psdb up` runs with `options`."""
     arguments = [process.role, "--port", str(process.port), "--supervised"]
     arguments += ["--logpath", str(layout.log(process))]
-    arguments += ["--bind_ip_all"] if options.bind_ip_all else ["--bind_ip", options.bind_ip]
-    arguments += value_flags(options, "keyFile") + tls_options.arguments_of(options)
     # The cluster's key alone requires no login, and the supervisor has consulted the marks.
-    arguments += ["--auth", *_switches(options, "asMongod")] if options.auth else ["--noauth"]
-    arguments += _switches(options, "transitionToAuth")
+    arguments += ["--auth", *["--asMongod"] * options.asMongod] if options.auth else ["--noauth"]
     if options.auth and not _needs_localhost_exception(options, layout, process):
         # This precedes the user's parameters, so that an explicit value overrides it.
         arguments += ["--setParameter", f"{_LOCALHOST_EXCEPTION}=false"]
-    arguments += tuning_flags(options)
+    arguments += inherited(options, Heirs.SUPERVISED, parser_of(process.role))
     if options.metricsPort is not None:
         arguments += ["--metricsPort", str(options.metricsPort + layout.processes.index(process))]
     if process.role == "router":
-        arguments += value_flags(options, "sharedPort")
         return [*arguments, "--configdb", layout.set_address("config")]
     if not layout.of_role("router"):
         arguments.append("--unsharded")
-    arguments += value_flags(options, *STORAGE_FLAGS) + _switches(options, "markSecured")
     if options.cacheSizeMB is None and options.wiredTigerCacheSizeGB is None:
         roles = [server.role for server in layout.processes]
         arguments += ["--cacheSizeMB", str(cache_size.of_member(process.role, roles))]
-    return [
-        *arguments,
-        "--replSet",
-        process.replica_set,
-        "--dbpath",
-        str(layout.directory(process)),
-    ]
+    arguments += ["--replSet", process.replica_set]
+    return [*arguments, "--dbpath", str(layout.directory(process))]
 
 
 def _needs_localhost_exception(
@@ -64,28 +54,3 @@ def _needs_localhost_exception(
         member for member in layout.processes if data_directory.has_data(layout.directory(member))
     ]
     return not existing or process in existing
-
-
-def tuning_flags(options: argparse.Namespace) -> list[str]:
-    """Return the flags that affect neither a server's address, its data nor its security."""
-    flags = ["-v"] * options.verbose + _switches(options, "noscripting", "quiet", "faults")
-    flags += value_flags(
-        options, "networkMessageCompressors", "maxConns", "slowms", "slowOpSampleRate"
-    )
-    flags += value_flags(options, "testClock", "scanReport")
-    for name, value in sorted((options.parameters or {}).items()):
-        flags += ["--setParameter", f"{name}={value}"]
-    return flags
-
-
-def value_flags(options: argparse.Namespace, *names: str) -> list[str]:
-    """Return `--name value` for each of the named options that is set."""
-    flags = []
-    for name in names:
-        if getattr(options, name) is not None:
-            flags += [f"--{name}", str(getattr(options, name))]
-    return flags
-
-
-def _switches(options: argparse.Namespace, *names: str) -> list[str]:
-    return [f"--{name}" for name in names if getattr(options, name)]

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from getpass import getpass
 from typing import Final
 
+from psdb.terminal.errors import UsageError
 from psdb_base.documents.values import Document
 from psdb_base.text_files import TextError, read_text_file
 from psdb_world.platforms import system
@@ -28,13 +29,13 @@ ALIAS_PREFIX: Final = "MONGODB_INITDB_"
 def from_environment(environment: Mapping[str, str]) -> tuple[str, str] | None:
     """Return the user name and password, or None if neither is set.
 
-    Raises ValueError if a value is missing, is given twice, or is in an unreadable file.
+    Raises UsageError if a value is missing, is given twice, or is in an unreadable file.
     """
     name, password = (value_of(environment, variable) for variable in VARIABLES)
     if name is None and password is None:
         return None
     if not name or not password:
-        raise ValueError(f"{' and '.join(VARIABLES)} must both be set and not be empty")
+        raise UsageError(f"{' and '.join(VARIABLES)} must both be set and not be empty")
     return name, password
 
 
@@ -59,10 +60,10 @@ def has_only_alias(environment: Mapping[str, str]) -> bool:
 
 
 def value_of(environment: Mapping[str, str], name: str) -> str | None:
-    """Return the value of a variable or its alias. Raises ValueError if they contradict."""
+    """Return the value of a variable or its alias. Raises UsageError if they contradict."""
     first, second = _value(environment, name), _value(environment, alias(name))
     if first and second and first != second:
-        raise ValueError(f"{name} and {alias(name)} have different values; remove one of them")
+        raise UsageError(f"{name} and {alias(name)} have different values; remove one of them")
     return second if first is None else first or second or ""
 
 
@@ -71,11 +72,11 @@ def _value(environment: Mapping[str, str], name: str) -> str | None:
     if file is None:
         return environment.get(name)
     if name in environment:
-        raise ValueError(f"{name} and {name}_FILE cannot both be set")
+        raise UsageError(f"{name} and {name}_FILE cannot both be set")
     try:
         return read_text_file(file).rstrip("\r\n")
     except (OSError, TextError) as error:
-        raise ValueError(f"cannot read {name}_FILE: {error}") from None
+        raise UsageError(f"cannot read {name}_FILE: {error}") from None
 
 
 def can_prompt() -> bool:

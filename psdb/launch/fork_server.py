@@ -34,7 +34,7 @@ from types import ModuleType
 from typing import Any, Final, NoReturn, Protocol
 
 from psdb.launch.imports import importing_server
-from psdb.launch.options.parsing import build_parser
+from psdb.launch.options.server_options import parser_of
 from psdb.terminal.passwords import without_passwords
 from psdb_base import libraries, optional
 from psdb_world import collector
@@ -313,7 +313,8 @@ def _preload(roles: list[str]) -> None:
         for name in wanted:
             with contextlib.suppress(ImportError):  # reported where the module is used
                 _load_commands(importlib.import_module(name))
-    build_parser()
+    for role in _MODULES:
+        parser_of(role)
     collector.gc_freeze()
 
 

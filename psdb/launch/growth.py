@@ -32,6 +32,7 @@ from psdb.directory.layout import Layout
 from psdb.directory.shape import Shape
 from psdb.launch import rehearsal
 from psdb.launch.ports import Ports
+from psdb.terminal.errors import UsageError
 from psdb.terminal.messages import print_error, print_line
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import split_address
@@ -62,9 +63,9 @@ def report(step: str) -> None:
     print_line(f"Growing: {step}")
 
 
-def refusal(dbpath: Path, shape: Shape, command: Sequence[str]) -> ValueError:
+def refusal(dbpath: Path, shape: Shape, command: Sequence[str]) -> UsageError:
     """Return the error for a `command` that would grow a directory, but lacks `--grow`."""
-    return ValueError(
+    return UsageError(
         f"{dbpath} contains a single-process cluster, and these flags would turn it into a cluster "
         f"of {len(shape.processes())} processes. The data stays, but there is no way back: "
         "psdb.open and the tools with --dbpath can then only read the directory, and the database "
@@ -77,13 +78,13 @@ def refusal(dbpath: Path, shape: Shape, command: Sequence[str]) -> ValueError:
 def begin(dbpath: Path, shape: Shape, options: argparse.Namespace, ports: Ports) -> None:
     """Verify the directory of a single process, and commit it to a layout.
 
-    Raises like `data_directory.require_whole`, PortError, or ValueError for unsuitable options.
+    Raises like `data_directory.require_whole`, PortError, or UsageError for unsuitable options.
     """
     report(f"verifying {dbpath}")
     others = _check_directory(dbpath, shape)
     layout = _plan(dbpath, shape, options.port, ports, others)
     if reason := asyncio.run(rehearsal.obstacle(options, layout.processes[-1].port)):
-        raise ValueError(f"{dbpath} cannot grow: {reason}. Nothing was changed")
+        raise UsageError(f"{dbpath} cannot grow: {reason}. Nothing was changed")
     with _locked(dbpath / CONFIG), _locked(dbpath / _SHARD):  # the checks above permit a reader
         if (dbpath / cluster_file.FILE).exists():  # another `psdb up --grow` was faster
             raise in_use(str(dbpath))

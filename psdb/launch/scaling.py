@@ -20,6 +20,7 @@ from msgspec import Struct
 
 from psdb.directory import data_directory, roster
 from psdb.launch.setup_steps import BootstrapError
+from psdb.terminal.errors import CommandError
 from psdb.terminal.messages import print_line
 from psdb_base.errors import MongoError
 from psdb_store.files.durable import replace_file
@@ -38,10 +39,10 @@ class _Reply(Struct):
 
 
 def scale(dbpath: Path, shards: int) -> int:
-    """Ask for a number of shards, wait until they serve, and return 0. Raises ValueError."""
+    """Ask for a number of shards, wait until they serve, and return 0. Raises CommandError."""
     dbpath = dbpath.absolute()
     if data_directory.kind_of(dbpath) != "processes":
-        raise ValueError(
+        raise CommandError(
             f"{dbpath} is the directory of a single process, which cannot start further shards; "
             f"stop it, and start it with `psdb up --grow --shards {shards}` and its other flags"
         )
@@ -54,7 +55,7 @@ def scale(dbpath: Path, shards: int) -> int:
         request.unlink(missing_ok=True)
         request.with_suffix(".reply").unlink(missing_ok=True)
     if reply.error:
-        raise ValueError(reply.error)
+        raise CommandError(reply.error)
     for line in reply.lines:
         print_line(line)
     return 0
@@ -67,7 +68,7 @@ def _wait_for_reply(request: Path) -> _Reply:
             reply = msgspec.json.decode(request.with_suffix(".reply").read_bytes(), type=_Reply)
         except FileNotFoundError:
             if time.monotonic() > deadline:
-                raise ValueError(
+                raise CommandError(
                     f"the `psdb up` of {request.parent} does not answer: it is busy with another "
                     "request"
                 ) from None
@@ -75,7 +76,7 @@ def _wait_for_reply(request: Path) -> _Reply:
             if reply.lines or reply.error:
                 return reply
         time.sleep(_POLL_SECONDS)
-    raise ValueError(
+    raise CommandError(
         f"no `psdb up` is ready on {request.parent}; to add shards to a stopped cluster, start it "
         "with a higher --shards"
     )

@@ -22,6 +22,7 @@ from itertools import zip_longest
 from operator import itemgetter
 from typing import Final, NamedTuple
 
+from psdb.terminal.errors import CommandError
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_server.diagnostics.findings import LOST_SET_REMEDY
@@ -40,7 +41,7 @@ _NO_CATALOG: Final = (
 )
 
 
-class BootstrapError(Exception):
+class BootstrapError(CommandError):
     """A step has timed out, or would replace a lost set by an empty one."""
 
 

@@ -28,10 +28,10 @@ from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import AS_CLIENT, ClusterBootstrap
 from psdb.launch.fork_server import Child, ForkServer, Main
-from psdb.launch.options.server_options import DEFAULT_PORTS
+from psdb.launch.options.server_options import DEFAULT_PORTS, AutoRouterCount
 from psdb.launch.ports import Ports
 from psdb.launch.setup_steps import BootstrapError
-from psdb.terminal.argument_types import AutoRouterCount
+from psdb.terminal.errors import UsageError
 from psdb.terminal.exit_codes import (
     EXIT_BAD_OPTIONS,
     EXIT_CANNOT_LISTEN,
@@ -118,7 +118,7 @@ def _grow_single_process(
             raise growth.refusal(dbpath, shape, command)
         growth.begin(dbpath, shape, options, ports)
     elif options.grow and not data_directory.has_data(dbpath):  # as after a mistake in --dbpath
-        raise ValueError(f"{dbpath} has no data to grow. Correct --dbpath, or omit --grow")
+        raise UsageError(f"{dbpath} has no data to grow. Correct --dbpath, or omit --grow")
     if cluster_file.is_unfinished(dbpath):
         check_includes(shape, dbpath)
         growth.finish(dbpath)
@@ -142,7 +142,7 @@ def _prepare(options: argparse.Namespace, shape: Shape, dbpath: Path, ports: Por
         options.keyFile = str(layout.key_file)
         read_keys(options.keyFile)
     elif options.keyFile is None and options.auth:
-        raise ValueError("this cluster has no key: create a key file and pass it with --keyFile")
+        raise UsageError("this cluster has no key: create a key file and pass it with --keyFile")
     if options.markSecured or options.marks_at_first_user:  # it has a key now
         secured_directory.write(RealDisk(), [str(dbpath)])
     _create_logs(layout)
@@ -176,7 +176,7 @@ def _shared_port(options: argparse.Namespace, layout: Layout, ports: Ports) -> i
     if port not in taken:
         with suppress(OSError), socket.create_server((HOST, port)):
             return port
-    raise ValueError(f"--sharedPort {port}: the port is in use")
+    raise UsageError(f"--sharedPort {port}: the port is in use")
 
 
 class _Supervisor:

@@ -1,4 +1,4 @@
-"""The `psdb link` command: writes the launchers, which are shell scripts."""
+"""The launchers of `psdb link`, which are shell scripts."""
 
 from __future__ import annotations
 
@@ -7,27 +7,20 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from psdb.terminal.messages import print_line
+from psdb.terminal.errors import CommandError
 
 PROGRAMS: Final = ("mongod", "mongos")
 _HEADER: Final = "#!/bin/sh\n# Written by `psdb link`.\n"
 
 
-def link(directory: Path) -> int:
-    """Write the launchers, print their paths, and return the exit code."""
-    for path in write_launchers(directory):
-        print_line(str(path))
-    return 0
-
-
 def write_launchers(directory: Path) -> list[Path]:
-    """Write or update the launchers. Raises ValueError instead of replacing another program."""
+    """Write or update the launchers. Raises CommandError instead of replacing another program."""
     if sys.platform == "win32":
-        raise ValueError("the launchers are shell scripts, which Windows cannot run; use WSL")
+        raise CommandError("the launchers are shell scripts, which Windows cannot run; use WSL")
     paths = [directory.absolute() / program for program in PROGRAMS]
     for path in paths:
         if path.is_symlink() or (path.exists() and not _is_launcher(path)):
-            raise ValueError(f"{path} already exists; remove it, or choose another directory")
+            raise CommandError(f"{path} already exists; remove it, or choose another directory")
     directory.mkdir(parents=True, exist_ok=True)
     for path in paths:
         # `exec` keeps the process id, to which the calling tool sends its signals.

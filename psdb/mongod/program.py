@@ -7,14 +7,15 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from psdb.cli.program import run_server
+from psdb import recovery
 from psdb.launch.build_info import build_info
 from psdb.launch.environment import version_flags
 from psdb.launch.options.config_file import flag_value
-from psdb.launch.options.config_reader import ConfigError
-from psdb.launch.options.parsing import build_parser, parse
+from psdb.launch.options.parsing import parse
+from psdb.launch.program import run
 from psdb.mongod.command_line import CommandLine, as_psdb
 from psdb.mongod.process_title import appear_as
+from psdb.terminal.arguments import refuse
 from psdb.terminal.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
 from psdb.terminal.messages import print_error, print_line
 from psdb.terminal.passwords import without_passwords
@@ -38,13 +39,15 @@ def main(
             print_line(f"Build Info: {json.dumps(info, indent=4)}")
             return 0
         options = parse(translate(line))
-    except (ConfigError, ValueError) as error:
-        build_parser().error(str(error))
+    except ValueError as error:
+        refuse(str(error))
     if options.command != "router" and not Path(options.dbpath).is_dir():
         problem = f"Data directory {options.dbpath} not found; create it, or change --dbpath"
         print_error(f"NonExistentPath: {problem}", program)
         return EXIT_CANNOT_OPEN
-    return run_server(options, [program, *line.flags], ["psdb.mongod", program, *arguments])
+    if options.repair and not options.shutdown:
+        return recovery.repair.instead_of_start(options)
+    return run(options, [program, *line.flags], ["psdb.mongod", program, *arguments])
 
 
 def _appear_as(program: str, arguments: list[str], flags: list[str]) -> None:

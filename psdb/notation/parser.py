@@ -26,6 +26,7 @@ from bson.int64 import Int64
 from bson.regex import Regex
 
 from psdb.notation.constructors import ARGUMENT_ERRORS, CONSTRUCTORS, Constructor, milliseconds
+from psdb.terminal.errors import CommandError
 
 DEPTH_MAX: Final = 100
 _SPACE: Final = re.compile(r"(?:\s|//[^\n]*|/\*.*?\*/)*", re.DOTALL)
@@ -80,7 +81,7 @@ class OldForms(Flag):
     ALL = DATE | REGEX
 
 
-class NotationError(ValueError):
+class NotationError(CommandError, ValueError):
     """A syntax error. The message includes the line and column; `position` is the offset."""
 
     def __init__(self, reason: str, place: str, position: int) -> None:

@@ -9,17 +9,16 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from pymongo import MongoClient
-
-from psdb.client.connecting import arguments
+from psdb.client.target import Target
 from psdb.directory import backup_files, data_directory, secured_directory
 from psdb.directory.backup_files import SINGLE, Index
 from psdb.directory.data_directory import DISK, DirectoryError
+from psdb.directory.members import stopped_members
 from psdb.embedded import lease
 from psdb.embedded.directory import EXISTING, READ_ONLY, TOOL
 from psdb.recovery.external_shards import external_databases
@@ -28,11 +27,9 @@ from psdb.terminal.exit_codes import EXIT_FAILED
 from psdb.terminal.progress import Progress
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_store.files import manifest as manifests
 from psdb_store.files import secured_mark
 from psdb_store.files.durable import write_file
-from psdb_store.files.inventory import Inventory
 from psdb_store.files.snapshot import WITH_LOG
 from psdb_world.hybrid_clock import timestamp_to_int
 from psdb_world.ports import World
@@ -43,16 +40,15 @@ type RunCommand = Callable[[Document], Awaitable[Document]]
 _RELEASE_SECONDS: Final = 5.0
 
 
-def backup(directory: str, uri: str, dbpath: str | None, *, skips_external: bool = False) -> int:
-    """Back up the server at `uri`, or the files in `dbpath`. Return the exit code."""
+def backup(directory: str, source: Target, *, skips_external: bool = False) -> int:
+    """Back up a running server, or the files of a data directory. Return the exit code."""
     target, world = Path(directory).absolute(), real_world()
     backup_files.create_empty(target)
     try:
-        index = (
-            _from_directory(world, target, Path(dbpath))
-            if dbpath
-            else _from_uri(world, target, uri)
-        )
+        if source.directory:
+            index = _from_directory(world, target, Path(source.directory))
+        else:
+            index = _from_server(world, target, source)
     except BaseException:
         with suppress(OSError):  # so that the same command can be repeated
             backup_files.clear(world.disk, str(target))
@@ -82,7 +78,7 @@ def _from_directory(world: World, target: Path, dbpath: Path) -> Index:
             raise
     held = lease.acquire(dbpath, flags=[TOOL, EXISTING, READ_ONLY])
     try:  # that server always requires its own login, which says nothing about the directory
-        return _from_uri(world, target, held.uri, is_secured=is_secured)
+        return _from_server(world, target, Target.parse(held.uri), is_secured=is_secured)
     finally:
         held.release()
 
@@ -100,52 +96,10 @@ def _from_files(world: World, target: Path, dbpath: Path, *, is_secured: bool) -
     return asyncio.run(backup_files.write_index(world.disk, str(target), log_ends))
 
 
-@contextmanager
-def stopped_members(
-    dbpath: Path, kind: data_directory.Kind, warn: Callable[[str], None]
-) -> Iterator[dict[str, Inventory]]:
-    """Yield the verified members of a directory, and keep servers from starting on it.
-
-    Each has its whole log, because the commit index on its disk lags behind the last acknowledged
-    write.
-    """
-    with data_directory.stopped(dbpath, kind):
-        found = data_directory.classify(dbpath, kind)
-        if found.faults:
-            raise found.refusal()
-        if found.in_transit:
-            raise DirectoryError(f"{dbpath} has unfinished work. {data_directory.remedy(dbpath)}")
-        members = {name or SINGLE: member for name, member in found.members.items()}
-        for member in members.values():
-            member.check_has_data()
-        if kind == "server":
-            members[SINGLE] = _without_delayed_entries(members[SINGLE], warn)
-        yield members
-    if kind == "server" and len((members[SINGLE].membership or {}).get("members", ())) > 1:
-        warn(
-            "this is one member of a replica set; unless it was the last primary, the other "
-            "members may have later writes"
-        )
-
-
-def _without_delayed_entries(member: Inventory, warn: Callable[[str], None]) -> Inventory:
-    """Return what a delayed member has applied. The rest may be the accident to recover from."""
-    if member.membership is None or member.member is None:
-        return member
-    row = ReplSetConfig.parse(member.membership).by_member_id(member.member["id"])
-    lines = member.journal.lines
-    pending = min(len(lines), member.journal.end.index - member.journal.applied)
-    if row is None or not row.delay_seconds or pending <= 0:
-        return member
-    warn(
-        f"this member is delayed; the copy omits the {pending} entries that it has not applied, "
-        "which psdb restore --replayFrom can add"
-    )
-    return backup_files.with_log(member, lines[:-pending])
-
-
-def _from_uri(world: World, target: Path, uri: str, *, is_secured: bool | None = None) -> Index:
-    with MongoClient[dict[str, Any]](uri, serverSelectionTimeoutMS=10_000, **arguments()) as client:
+def _from_server(
+    world: World, target: Path, source: Target, *, is_secured: bool | None = None
+) -> Index:
+    with source.client() as client:
 
         async def run(command: Document) -> Document:
             return await asyncio.to_thread(client.admin.command, command)

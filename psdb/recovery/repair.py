@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 from collections import deque
 from contextlib import ExitStack
 from pathlib import Path
@@ -21,6 +22,8 @@ from psdb.directory.layout import Layout
 from psdb.recovery.catalog_repair import CatalogRepair
 from psdb.recovery.layout_repair import recover_processes
 from psdb.recovery.set_repair import SetRepair
+from psdb.terminal.exit_codes import EXIT_CANNOT_OPEN
+from psdb.terminal.failures import run_tool
 from psdb.terminal.messages import print_line
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_store.errors import StorageDamagedError, in_use
@@ -201,3 +204,14 @@ def _set_aside(directory: Path, name: str) -> Path:
     disk.fsync_dir(str(directory))
     print_line(f"moved {name} to {directory / kept}")
     return directory / kept / name
+
+
+def instead_of_start(options: argparse.Namespace) -> int:
+    """Run the `--repair` of a server, and return mongod's exit code."""
+
+    def run(_: argparse.Namespace) -> int:
+        data_directory.check_readable(dbpath := Path(options.dbpath))
+        # A start script may run `mongod --repair` before every start, including the first.
+        return repair(dbpath, dry_run=False) if data_directory.has_data(dbpath) else 0
+
+    return EXIT_CANNOT_OPEN if run_tool(run, options) else 0

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from psdb.directory import backup_files, secured_directory
 from psdb.directory.data_directory import CONFIG, DISK, DirectoryError
 from psdb.directory.key_file import write_key
+from psdb.directory.members import has_member_names, latest_members
 from psdb.directory.new_cluster import NewCluster, Placement
 from psdb.directory.new_config import seed_of
 from psdb.directory.shape import Shape
@@ -29,6 +30,7 @@ from psdb.recovery import replay, restore_origin, restored_layout, start_command
 from psdb.recovery.journals import Entries, Source, sources_in
 from psdb.recovery.start_commands import RestoredMember
 from psdb.recovery.times import Limit
+from psdb.terminal.errors import CommandError
 from psdb.terminal.messages import print_line
 from psdb.terminal.progress import Progress
 from psdb_base.documents import order
@@ -62,10 +64,12 @@ def restore(
     """Restore a backup into an empty data directory. Return the exit code."""
     target, world = Path(dbpath).absolute(), real_world()
     if until is not None and not replay_from:
-        raise ValueError("--until needs --replayFrom, the data directory whose journal is replayed")
+        raise CommandError(
+            "--until needs --replayFrom, the data directory whose journal is replayed"
+        )
     inputs = [*([] if directory is None else [directory]), *replay_from]
     if not inputs:
-        raise ValueError("name a BACKUP, or with --replayFrom a data directory, or both")
+        raise CommandError("name a BACKUP, or with --replayFrom a data directory, or both")
     for other in inputs:
         if Path(other).resolve().is_relative_to(target.resolve()):
             raise DirectoryError(f"{other} is inside {target}; restore into another directory")
@@ -169,7 +173,7 @@ class Restore:
             stored = {name: await inspect(name) for name in index.members}
         self.members = latest_members(stored)
         self._is_cluster = list(stored) != [backup_files.SINGLE]
-        self._has_member_names = _has_member_names(stored)
+        self._has_member_names = has_member_names(stored)
         self._is_sharded = CONFIG in self.members
         if sources:
             rolled = await self._roll_forward(self.members, sources, until)
@@ -253,24 +257,6 @@ class Restore:
         times = timestamp_to_int(manifests.time_of(manifest)), self._world.clock.now_ms()
         origin = restore_origin.Origin(manifests.position_of(manifest), backup_end, times)
         restore_origin.write(self._world.disk, dbpath, origin)
-
-
-def _has_member_names(stored: dict[str, Inventory]) -> bool:
-    """Return whether the directories are those of `psdb up`, which names each member `SET-N`."""
-    return list(stored) != [backup_files.SINGLE] and CONFIG not in stored
-
-
-def latest_members(stored: dict[str, Inventory]) -> dict[str, Inventory]:
-    """Return the most recent member of each set, given all by the names of their directories.
-
-    A set can be initiated only if its other members are empty. The config server comes first.
-    """
-    members: dict[str, Inventory] = {}
-    for directory, member in stored.items():
-        name = directory.rpartition("-")[0] if _has_member_names(stored) else directory
-        if name not in members or member.recency >= members[name].recency:
-            members[name] = member
-    return dict(sorted(members.items(), key=lambda item: item[0] != CONFIG))
 
 
 def _is_part_of_cluster(engine: Engine) -> bool:

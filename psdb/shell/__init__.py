@@ -5,6 +5,6 @@ from typing import TYPE_CHECKING
 from psdb_base.gateways import submodule_loader
 
 if TYPE_CHECKING:
-    from psdb.shell import terminal  # noqa: F401 -- its line editor is slow to import
+    from psdb.shell import repl, terminal  # noqa: F401 -- QuickJS is optional, and the editor slow
 else:
     __getattr__ = submodule_loader(__name__)

@@ -27,6 +27,7 @@ from psdb.shell.connection import Connection
 from psdb.shell.lambdas import compile_filter
 from psdb.shell.tokens import skip_space
 from psdb.terminal.columns import columns
+from psdb.terminal.errors import UsageError
 from psdb_base.documents.values import Document
 
 RESULTS_MAX: Final = 20
@@ -37,10 +38,6 @@ Type JavaScript, with the common part of mongosh's API. Tab lists the methods.
   rs, sh        rs.status(), sh.status()
   values        ObjectId, ISODate, Long, Decimal128, UUID, BinData, Timestamp, EJSON
   functions     print, printjson, load, sleep, quit, connect, passwordPrompt, process.env, fs"""
-
-
-class UsageError(ValueError):
-    """A shell command was used incorrectly."""
 
 
 class Notice(str):
@@ -280,7 +277,7 @@ def clear(session: Session, text: str) -> Iterator[str]:
 
 def workers(session: Session, _text: str) -> Iterator[str]:
     """Show the servers with their roles, replication lag and chunk counts."""
-    report = status.rendering.try_collect(session.connections[session.current].addresses)
+    report = status.report.try_collect(session.connections[session.current].target)
     if report is None:
         raise ConnectionFailure("no server responded")
     yield status.rendering.render(report)

@@ -9,10 +9,9 @@ import pymongo
 from pymongo import MongoClient, monitoring
 from pymongo.errors import PyMongoError
 
-from psdb.client.addresses import Addresses
+from psdb.client.target import Target
 from psdb_base.documents.values import Document
 
-_DEFAULTS: Final = {"appname": "psdb shell", "serverselectiontimeoutms": 10_000}
 _TOPOLOGY_OPTIONS: Final = frozenset({"directconnection", "loadbalanced", "replicaset"})
 _KILL_SECONDS: Final = 3.0
 
@@ -34,17 +33,15 @@ class _Unanswered(monitoring.CommandListener):
 
 
 class Connection:
-    """A client that has reached its server. `login` overrides the options of the URI."""
+    """A client that has reached its server."""
 
-    def __init__(self, addresses: Addresses, login: Document) -> None:
-        self.addresses, self.login = addresses, login
+    def __init__(self, target: Target) -> None:
+        self.target = target
         self._unanswered = _Unanswered()
         self._clients: list[MongoClient[Document]] = []
-        is_one_server = len(addresses) == 1 and addresses.uri.startswith("mongodb://")
-        self._is_implicitly_direct = (
-            is_one_server and not addresses.options.keys() & _TOPOLOGY_OPTIONS
-        )
-        self.client = self._open(login)
+        is_one_server = len(target.hosts) == 1 and target.uri.startswith("mongodb://")
+        self._is_implicitly_direct = is_one_server and _TOPOLOGY_OPTIONS.isdisjoint(target.options)
+        self.client = self._open(target)
         self.set_client: MongoClient[Document] | None = None
 
     def primary_client(self) -> MongoClient[Document]:
@@ -52,14 +49,13 @@ class Connection:
         if self.set_client is None and self._is_implicitly_direct:
             (server,) = self.client.topology_description.server_descriptions().values()
             if server.replica_set_name:
-                self.set_client = self._open(self.login, discovers=True)
+                self.set_client = self._open(self.target, discovers=True)
         return self.client if self.set_client is None else self.set_client
 
     def log_in(self, credentials: Document) -> None:
         """Change the user, which takes a new client. Open cursors keep the previous one."""
-        tls = {name: value for name, value in self.login.items() if name.startswith("tls")}
-        self.client, self.set_client = self._open(tls | credentials), None
-        self.login = tls | credentials
+        target = self.target._replace(login=self.target.tls | credentials)
+        self.client, self.set_client, self.target = self._open(target), None, target
 
     def kill_interrupted(self) -> None:
         """End the command that Ctrl-C has abandoned, because a write would continue."""
@@ -79,16 +75,12 @@ class Connection:
         for client in self._clients:
             client.close()
 
-    def _open(self, login: Document, *, discovers: bool = False) -> MongoClient[Document]:
-        addresses, given = self.addresses, self.addresses.options.keys()
-        settings: Document = {name: _DEFAULTS[name] for name in _DEFAULTS.keys() - given}
+    def _open(self, target: Target, *, discovers: bool = False) -> MongoClient[Document]:
+        settings: Document = {} if "appname" in target.options else {"appname": "psdb shell"}
         if self._is_implicitly_direct:
             settings["directConnection"] = not discovers
-        client: MongoClient[Document] = MongoClient(
-            addresses.uri,
-            datetime_conversion="DATETIME_AUTO",
-            event_listeners=[self._unanswered],
-            **settings | login,
+        client = target.client(
+            datetime_conversion="DATETIME_AUTO", event_listeners=[self._unanswered], **settings
         )
         try:
             client.admin.command("ping", read_preference=client.read_preference)

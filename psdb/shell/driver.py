@@ -22,7 +22,7 @@ from pymongo.errors import InvalidOperation
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
-from psdb.client.addresses import addresses_of
+from psdb.client.target import Target
 from psdb.shell import bulk_writes
 from psdb.shell.connection import Connection
 from psdb.shell.errors import UnsupportedError
@@ -72,20 +72,22 @@ class Driver:
         """Return a new connection and its database. A bare name is that of a database."""
         if not address or not (address == "localhost" or set(address) & set(":/.")):
             # The script may mean either the default server or the shell's, so they must be one.
-            if self._connections[0].addresses not in (["127.0.0.1:27017"], ["localhost:27017"]):
+            if self._connections[0].target.hosts not in (
+                ("127.0.0.1:27017",),
+                ("localhost:27017",),
+            ):
                 raise UnsupportedError("give the address of the server, or use db.getMongo()")
             address = f"127.0.0.1/{address or ''}"
         if found := _ONLY_IN_MONGOSH.search(address):
             raise UnsupportedError(f"psdb shell does not support {found[0]} in an address")
-        addresses = addresses_of(address)
-        self._connections.append(Connection(addresses, addresses.login))
-        return len(self._connections) - 1, addresses.database or "test"
+        self._connections.append(Connection(target := Target.parse(address)))
+        return len(self._connections) - 1, target.database or "test"
 
     def disconnect(self, connection: int) -> None:
         self._connections[connection].close()
 
     def address_of(self, connection: int) -> str:
-        return f"mongodb://{','.join(self._connections[connection].addresses)}/"
+        return f"mongodb://{','.join(self._connections[connection].target.hosts)}/"
 
     def log_in(self, connection: int, login: Fields) -> None:
         self._connections[connection].log_in(dict(login))

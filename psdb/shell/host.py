@@ -17,10 +17,11 @@ from pymongo.errors import ConnectionFailure, PyMongoError
 from psdb.notation import dates
 from psdb.notation.date_text import InvalidDateError
 from psdb.shell import files, pipe, script
-from psdb.shell.commands import COMMANDS, Exit, Notice, Session, UsageError, format_json
+from psdb.shell.commands import COMMANDS, Exit, Notice, Session, format_json
 from psdb.shell.driver import Driver
 from psdb.shell.errors import NamedError, UnsupportedError
 from psdb.shell.instrumentation import instrument
+from psdb.terminal.errors import UsageError
 from psdb.terminal.failures import describe
 from psdb.terminal.messages import error_summary
 from psdb_base import optional
@@ -166,9 +167,10 @@ class Host:
         except _COMMAND_ERRORS as error:
             if name == "use":
                 self._has_database, session.collection = False, ""
+            message = describe(error) if isinstance(error, PyMongoError) else str(error)
             if is_in_file or not session.is_interactive:
-                raise NamedError("CommandError", describe(error)) from None
-            sys.stderr.write(f"{describe(error)}\n")
+                raise NamedError("CommandError", message) from None
+            sys.stderr.write(f"{message}\n")
         else:
             self._has_database |= name == "use"
         return name == "use" or session.script_db != before

@@ -15,6 +15,7 @@ from typing import Any, Final
 from bson.errors import BSONError
 from bson.objectid import ObjectId
 
+from psdb.terminal.errors import UsageError
 from psdb_base.documents.values import Document
 
 
@@ -47,7 +48,7 @@ _CONSTRUCTORS: Final[dict[str, Callable[..., Any]]] = {"ObjectId": ObjectId, "da
 _FALSY: Final[list[Any]] = [None, False, 0, "", [], {}]
 
 
-class LambdaError(ValueError):
+class LambdaError(UsageError):
     """A lambda cannot be compiled to a filter."""
 
 

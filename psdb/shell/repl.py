@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from pymongo.errors import OperationFailure
 
 from psdb import shell
-from psdb.client.connecting import arguments
+from psdb.client.target import Target
 from psdb.shell import pipe, script
 from psdb.shell.commands import Exit, Session
 from psdb.shell.connection import Connection
@@ -22,12 +22,12 @@ from psdb.terminal.messages import print_line
 from psdb_base.errors import Code
 
 
-def run(options: argparse.Namespace) -> int:
+def run(options: argparse.Namespace, target: Target) -> int:
     """Return the code that a script gave to `quit`, or else whether an error has ended it."""
     if isinstance(sys.stdout, io.TextIOWrapper):  # a message must not end a migration halfway
         encoding = "utf-8" if sys.stdout.encoding == "ascii" else None
         sys.stdout.reconfigure(encoding=encoding, errors="backslashreplace")
-    with closing(Session([_connect(options)], options.database or "test")) as session:
+    with closing(Session([_connect(target)], target.database or "test")) as session:
         try:
             with closing(Engine(Host(session).answer)) as engine:
                 _run_input(options, session, engine)
@@ -39,18 +39,14 @@ def run(options: argparse.Namespace) -> int:
         return 0
 
 
-def _connect(options: argparse.Namespace) -> Connection:
-    addresses, login = options.addresses, arguments()
-    if not options.username or options.authenticationDatabase:
-        return Connection(addresses, login)
-    if source := addresses.options.get("authsource"):
-        return Connection(addresses, login | {"authSource": source})
+def _connect(target: Target) -> Connection:
     try:  # PSDB's tools look for the user in `admin`, and mongosh in the database of the address
-        return Connection(addresses, login)
+        return Connection(target)
     except OperationFailure as error:
-        if error.code != Code.AUTHENTICATION_FAILED or not options.database:
+        has_no_choice = "authSource" in target.login or not target.database
+        if error.code != Code.AUTHENTICATION_FAILED or has_no_choice:
             raise
-    return Connection(addresses, login | {"authSource": options.database})
+    return Connection(target._replace(login={**target.login, "authSource": target.database}))
 
 
 def _run_input(options: argparse.Namespace, session: Session, engine: Engine) -> None:

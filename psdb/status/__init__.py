@@ -5,6 +5,6 @@ from typing import TYPE_CHECKING
 from psdb_base.gateways import submodule_loader
 
 if TYPE_CHECKING:
-    from psdb.status import rendering  # noqa: F401
+    from psdb.status import rendering, report  # noqa: F401
 else:
     __getattr__ = submodule_loader(__name__)

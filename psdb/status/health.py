@@ -7,7 +7,6 @@ a daemon thread, which the command can abandon when its time is up.
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -18,7 +17,7 @@ from pymongo import MongoClient
 from pymongo.errors import NetworkTimeout, OperationFailure, PyMongoError
 
 from psdb.client import relaying, topology
-from psdb.client.connecting import direct_client
+from psdb.client.target import Target
 from psdb.terminal.messages import error_summary
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
@@ -42,7 +41,7 @@ async def in_thread[T](function: Callable[..., T], *arguments: Any) -> T:
             except Exception as error:  # noqa: BLE001 -- the caller receives it
                 future.set_exception(error)
 
-    threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()
+    threading.Thread(target=run, daemon=True).start()
     return await asyncio.wrap_future(future)
 
 
@@ -54,7 +53,8 @@ class Servers:
         obstacles: For each member of a cluster that the router has not asked, the reason.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, target: Target) -> None:
+        self._target = target
         self._clients: dict[tuple[str, bool], MongoClient[Document]] = {}
         self.errors: dict[str, PyMongoError] = {}
         self.obstacles: dict[str, str] = {}
@@ -62,7 +62,7 @@ class Servers:
 
     def client(self, address: str, *, logs_in: bool = True) -> MongoClient[Document]:
         if (address, logs_in) not in self._clients:
-            self._clients[address, logs_in] = direct_client(
+            self._clients[address, logs_in] = self._target.direct_client(
                 address, int(1000 * HELLO_SECONDS), logs_in=logs_in, socketTimeoutMS=_REPLY_MS
             )
         return self._clients[address, logs_in]

@@ -1,80 +1,18 @@
-"""`psdb status`: a cluster's problems and remedies, members, terms, lag, chunks and balancing.
-
-Unreachable servers are reported instead of causing an error, because the command is most needed
-when parts of the cluster are down.
-"""
+"""The text of `psdb status`: problems and remedies, members, terms, lag, chunks and balancing."""
 
 from __future__ import annotations
 
-import asyncio
-import json
-import time
 from typing import Final
 
 import msgspec
-from pymongo.errors import PyMongoError
 
 from psdb.launch import access_warning
-from psdb.status.report import UNKNOWN, StatusReport, has_role
 from psdb.terminal.columns import columns
-from psdb.terminal.failures import describe
-from psdb.terminal.messages import format_duration, print_error, print_line
+from psdb.terminal.messages import format_duration
 from psdb_base.documents.values import Document
 from psdb_server.diagnostics import findings
 
-_CLEAR: Final = "\x1b[H\x1b[2J"
 _ADDRESS_COLUMNS: Final = 24
-
-
-def show(
-    addresses: list[str], *, as_json: bool, watch_seconds: float | None, check: bool = False
-) -> int:
-    """Print the status, repeatedly with `watch_seconds`.
-
-    Returns 1 if no server responds, or if a shard or replica set has no primary. With `check`,
-    returns 0 only if every set has committed a test write.
-    """
-    while True:
-        status = try_collect(addresses, check=check)
-        if status is not None:
-            text = json.dumps(status) if as_json else render(status)
-            clear = _CLEAR if watch_seconds is not None and not as_json else ""
-            print_line(f"{clear}{text}")
-        if watch_seconds is None:
-            if status is None:
-                return 1
-            return int(not (status["writable"] if check else _has_primaries(status)))
-        try:
-            time.sleep(watch_seconds)
-        except KeyboardInterrupt:
-            return 0
-
-
-def _has_primaries(status: Document) -> bool:
-    is_split = any(row["kind"] == findings.Kind.CONFLICTING_SETS for row in status["findings"])
-    if is_split or status["kind"] == "server":  # no server has stated its role
-        return False
-    if "catalogError" in status or any(has_role(one, UNKNOWN) for one in status["sets"]):
-        return bool(status["writable"])
-    return all(has_role(one, "PRIMARY") for one in status["sets"])
-
-
-def try_collect(addresses: list[str], *, check: bool = False) -> Document | None:
-    """Return the status, or print why there is none."""
-    set_name = getattr(addresses, "set_name", "") if check else ""
-    try:
-        return collect(*addresses, check=check, set_name=set_name)
-    except PyMongoError as error:
-        print_error(describe(error), "psdb status")
-    return None
-
-
-def collect(*seeds: str, check: bool = False, set_name: str = "") -> Document:
-    """Return the status as JSON-compatible values. Raises PyMongoError if all servers are down."""
-    return asyncio.run(StatusReport(list(seeds), check=check).collect(set_name))
-
-
-# -- rendering -------------------------------------------------------------------------------------
 
 
 def render(status: Document) -> str:

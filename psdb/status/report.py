@@ -2,6 +2,7 @@
 
 The verdict comes first, and the details are collected beside it. Requests for details can wait for
 a server that is down, so they are abandoned at a deadline unless every server has answered.
+An unreachable server is reported instead of causing an error: the command is most needed then.
 """
 
 from __future__ import annotations
@@ -16,9 +17,11 @@ from pymongo.database import Database
 from pymongo.errors import PyMongoError
 
 from psdb.client import relaying, topology
+from psdb.client.target import Target
 from psdb.status import balancing
 from psdb.status.health import Servers, in_thread
-from psdb.terminal.messages import error_summary
+from psdb.terminal.failures import describe
+from psdb.terminal.messages import error_summary, print_error
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 from psdb_base.version import PSDB_VERSION
@@ -38,13 +41,36 @@ def has_role(group: Document, *roles: str) -> bool:
     return any(member["role"] in roles for member in group["members"])
 
 
+def has_primaries(status: Document) -> bool:
+    is_split = any(row["kind"] == findings.Kind.CONFLICTING_SETS for row in status["findings"])
+    if is_split or status["kind"] == "server":  # no server has stated its role
+        return False
+    if "catalogError" in status or any(has_role(one, UNKNOWN) for one in status["sets"]):
+        return bool(status["writable"])
+    return all(has_role(one, "PRIMARY") for one in status["sets"])
+
+
+def collect(target: Target, *, check: bool = False) -> Document:
+    """Return the status as JSON-compatible values. Raises PyMongoError if all servers are down."""
+    return asyncio.run(StatusReport(target, check=check).collect(target.set_name if check else ""))
+
+
+def try_collect(target: Target, *, check: bool = False) -> Document | None:
+    """Return the status, or print why there is none."""
+    try:
+        return collect(target, check=check)
+    except PyMongoError as error:
+        print_error(describe(error), "psdb status")
+    return None
+
+
 class StatusReport:
     """Collects one report."""
 
-    def __init__(self, seeds: list[str], *, check: bool) -> None:
-        self._seeds = seeds
+    def __init__(self, target: Target, *, check: bool) -> None:
+        self._seeds = list(target.hosts)
         self._check = check
-        self._servers = Servers()
+        self._servers = Servers(target)
         self._details: list[asyncio.Task[None]] = []
         self._router = ""
         self._status: Document = {

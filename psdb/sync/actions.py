@@ -6,9 +6,10 @@ import argparse
 import json
 import sys
 import time
+from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from pymongo.errors import PyMongoError
 
@@ -39,27 +40,6 @@ from psdb.sync.selection import Selection
 from psdb.sync.transfer import Transfer
 from psdb.sync.verification import Verifier
 from psdb.terminal.messages import error_summary
-
-_NEW: Final = "a new sync"
-_FLAGS: Final = {
-    "allowLateWrites": ("commit", "reverse"),
-    "allowRenames": ("resume", "commit"),
-    "allowUnmatched": (_NEW, "resume", "verify", "commit"),
-    "blockSource": ("commit",),
-    "exclude": (_NEW,),
-    "include": (_NEW,),
-    "json": ("status",),
-    "keepSourceOpen": ("commit",),
-    "mask": (_NEW,),
-    "omit": (_NEW,),
-    "source": (_NEW,),
-    "target": (_NEW,),
-    "users": (_NEW,),
-    "withoutRefused": (_NEW,),
-    "writesStopped": (_NEW, "commit"),
-}
-"""The actions to which each option applies. `--state` applies to all."""
-_FLAG_NAMES: Final = {"source": "from", "target": "to"}
 
 
 def _status(job: Job, directory: Path, options: argparse.Namespace) -> int:
@@ -211,7 +191,7 @@ def _reverse(job: Job, directory: Path, options: argparse.Namespace) -> int:
     return _run_job(reverse, directory)
 
 
-_ACTIONS: Final[dict[str, Any]] = {
+ACTIONS: Final[dict[str, Callable[[Job, Path, argparse.Namespace], int]]] = {
     "commit": _commit,
     "pause": _pause,
     "resume": _resume,
@@ -221,31 +201,9 @@ _ACTIONS: Final[dict[str, Any]] = {
 }
 
 
-def run(options: argparse.Namespace) -> int:
-    """Run the requested action and return the exit code."""
-    directory = Path(options.state)
-    try:
-        if options.reverse and options.action not in (None, "reverse"):
-            raise SyncError(f"--reverse and {options.action} cannot be combined")
-        action = "reverse" if options.reverse else options.action
-        _check_flags(options, action or _NEW)
-        if action:
-            code: int = _ACTIONS[action](Job.read(directory), directory, options)
-            return code
-        return _run_job(_load_or_create(options, directory), directory)
-    except SyncError as error:
-        print_message(str(error))
-        return 1
-    except KeyboardInterrupt:
-        print_message("interrupted; continue with `psdb sync resume`")
-        return 130
-
-
-def _check_flags(options: argparse.Namespace, action: str) -> None:
-    for name, actions in _FLAGS.items():
-        if getattr(options, name) and action not in actions:
-            flag = _FLAG_NAMES.get(name, name)
-            raise SyncError(f"--{flag} applies to {' or '.join(actions)}, not to {action}")
+def start(options: argparse.Namespace, directory: Path) -> int:
+    """Begin a sync, or continue the stored one."""
+    return _run_job(_load_or_create(options, directory), directory)
 
 
 def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:

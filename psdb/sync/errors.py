@@ -6,6 +6,7 @@ from typing import Final
 
 from pymongo.errors import ConnectionFailure, OperationFailure, PyMongoError
 
+from psdb.terminal.errors import CommandError
 from psdb_base.errors import Code
 
 _TRANSIENT: Final = frozenset(
@@ -40,7 +41,7 @@ _TRANSIENT: Final = frozenset(
 )
 
 
-class SyncError(Exception):
+class SyncError(CommandError):
     """The sync cannot continue. The message is shown to the user."""
 
 

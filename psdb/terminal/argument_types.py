@@ -1,19 +1,14 @@
-"""Value converters and actions for argparse, shared by the subcommands."""
+"""Value converters for argparse, shared by the subcommands."""
 
 from __future__ import annotations
 
 import argparse
 import codecs
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import NamedTuple
 
-import psdb
-from psdb.client.addresses import addresses_of
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
-from psdb_server.diagnostics.control_groups import cores_available
-
-_AUTO_ROUTERS_MAX: Final = 8
 
 
 class SetAddress(NamedTuple):
@@ -24,38 +19,6 @@ class SetAddress(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.name}/{','.join(self.hosts)}"
-
-
-class AutoRouterCount(int):
-    """A router count from `--routers auto`, which also implies a shared port."""
-
-
-class SetParameter(argparse.Action):
-    """Collects repeated `--setParameter name=value` flags in a dictionary."""
-
-    def __call__(
-        self,
-        parser: argparse.ArgumentParser,
-        namespace: argparse.Namespace,
-        values: Any,
-        option_string: str | None = None,
-    ) -> None:
-        del option_string
-        name, equals, value = values.partition("=")
-        if not equals or not name:
-            parser.error(
-                "Illegal option assignment: setParameter must be given as name=value, got "
-                f"'{values}'"
-            )
-        setattr(namespace, self.dest, {**(getattr(namespace, self.dest) or {}), name: value})
-
-
-def router_count(text: str) -> int:
-    if text != "auto":
-        if not text.lstrip("-").isdecimal():
-            raise argparse.ArgumentTypeError(f"invalid int value: {text!r}")
-        return int(text)
-    return AutoRouterCount(min(cores_available(), _AUTO_ROUTERS_MAX))
 
 
 def port(text: str) -> int:
@@ -132,16 +95,13 @@ def set_address(text: str) -> SetAddress:
     return SetAddress(name, tuple(hosts.split(",")))
 
 
-def seed_list(text: str) -> list[str]:
-    """Parse a list of addresses or a connection string."""
-    try:
-        return addresses_of(text)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from None
+def path(text: str) -> str:
+    if not text:
+        raise argparse.ArgumentTypeError("the path is empty")
+    return text
 
 
-def test_user(text: str) -> dict[str, Any]:
-    try:
-        return psdb.testing.users.parse(text)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from None
+def count(text: str) -> int:
+    if not text.isdecimal() or len(text) > 18:
+        raise argparse.ArgumentTypeError(f"expected a whole number, not '{text}'")
+    return int(text)

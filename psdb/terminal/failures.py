@@ -1,6 +1,6 @@
 """Error reporting for the tool subcommands: one line with the cause and the remedy.
 
-A tool handles the errors that are specific to it, and lets the others propagate to `run_tool`.
+A tool raises CommandError, and lets the errors of the driver and the system propagate.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from bson.errors import BSONError
 
-from psdb import OpenError
+from psdb.terminal.errors import CommandError
 from psdb.terminal.exit_codes import EXIT_FAILED, EXIT_INTERRUPTED
 from psdb.terminal.messages import error_summary, print_error
 from psdb_base import libraries
@@ -23,15 +23,10 @@ from psdb_base.errors import Code, MongoError
 if TYPE_CHECKING:
     from pymongo.errors import PyMongoError
 
-_FLAG_REMEDIES: Final[dict[int | None, str]] = {
+_LOGIN_REMEDIES: Final[dict[int | None, str]] = {
     Code.AUTHENTICATION_FAILED: "check --username, --password and --authenticationDatabase",
     Code.UNAUTHORIZED: "log in with --username as a user who has this privilege",
 }
-_URI_REMEDIES: Final[dict[int | None, str]] = {
-    Code.AUTHENTICATION_FAILED: "check the user name and password in --from and --to",
-    Code.UNAUTHORIZED: "name a user who has this privilege, as in mongodb://USER:PASSWORD@HOST/",
-}
-"""`psdb sync` has two deployments, so it takes credentials only in connection strings."""
 
 
 def run_tool(tool: Callable[[argparse.Namespace], int], options: argparse.Namespace) -> int:
@@ -44,24 +39,25 @@ def run_tool(tool: Callable[[argparse.Namespace], int], options: argparse.Namesp
     except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001 -- the last handler
         if options.verbose:
             traceback.print_exc()
-        print_error(describe(error, options.command), f"psdb {options.command}")
+        remedies = getattr(options, "login_remedies", _LOGIN_REMEDIES)
+        print_error(describe(error, remedies), f"psdb {options.command}")
+        if isinstance(error, CommandError):
+            return error.exit_code
         return EXIT_INTERRUPTED if isinstance(error, KeyboardInterrupt) else EXIT_FAILED
 
 
-def describe(error: BaseException, command: str = "") -> str:
+def describe(error: BaseException, remedies: dict[int | None, str] = _LOGIN_REMEDIES) -> str:
     """Return one line with the cause of an error and, if one is known, the remedy."""
-    from psdb.directory.data_directory import DirectoryError
-
-    if isinstance(error, libraries.pymongo.errors.PyMongoError):
-        text = _describe_driver_error(error, command)
+    if isinstance(error, CommandError | BSONError):
+        text = str(error)
+    elif isinstance(error, libraries.pymongo.errors.PyMongoError):
+        text = _describe_driver_error(error, remedies.get(getattr(error, "code", None)))
     elif isinstance(error, MongoError):
-        text = _with_remedy(error.message, error.code, command)
+        text = _with_remedy(error.message, remedies.get(error.code))
     elif isinstance(error, OSError):
         text = _describe_system_error(error)
     elif isinstance(error, KeyboardInterrupt):
         text = "interrupted"
-    elif isinstance(error, BSONError | DirectoryError | OpenError | OverflowError | ValueError):
-        text = str(error)
     else:
         text = f"unexpected {type(error).__name__}: {error}; add --verbose for the traceback"
     return " ".join(text.splitlines())
@@ -76,7 +72,7 @@ def describe_listen_error(error: OSError, flag: str, port: int) -> str:
     return f"cannot listen on port {port}: {cause}"
 
 
-def _describe_driver_error(error: PyMongoError, command: str) -> str:
+def _describe_driver_error(error: PyMongoError, remedy: str | None) -> str:
     summary = error_summary(error).rstrip(".")
     if isinstance(error, libraries.pymongo.errors.NotPrimaryError):
         return f"{summary}; give the primary's address, or a URI with ?replicaSet=NAME"
@@ -87,11 +83,10 @@ def _describe_driver_error(error: PyMongoError, command: str) -> str:
         )
     if isinstance(error, libraries.pymongo.errors.ConfigurationError):
         return f"invalid connection settings: {summary}"
-    return _with_remedy(summary, getattr(error, "code", None), command)
+    return _with_remedy(summary, remedy)
 
 
-def _with_remedy(summary: str, code: int | None, command: str) -> str:
-    remedy = (_URI_REMEDIES if command == "sync" else _FLAG_REMEDIES).get(code)
+def _with_remedy(summary: str, remedy: str | None) -> str:
     return f"{summary.rstrip('.')}; {remedy}" if remedy else summary
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from psdb.cli import main
+from psdb.launch.program import main
 from psdb.testserver.run import run
 
 if __name__ == "__main__":

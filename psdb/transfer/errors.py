@@ -6,6 +6,9 @@ import shlex
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from psdb.terminal.errors import CommandError
+from psdb.terminal.exit_codes import EXIT_BAD_OPTIONS
+
 
 class Problem(NamedTuple):
     """A warning or a per-document error, with its line (in a workbook, its row) in the input."""
@@ -17,7 +20,7 @@ class Problem(NamedTuple):
         return f"line {self.line}: {self.message}" if self.line else self.message
 
 
-class TransferError(ValueError):
+class TransferError(CommandError, ValueError):
     """The operation cannot continue. The message is one line that names the cause and remedy."""
 
     def __init__(self, message: str, line: int | None = None) -> None:
@@ -26,6 +29,8 @@ class TransferError(ValueError):
 
 class UsageError(TransferError):
     """The options are invalid, contradict each other, or do not apply to the format."""
+
+    exit_code = EXIT_BAD_OPTIONS
 
 
 def excerpt(value: object) -> str:

@@ -26,7 +26,7 @@ HOMONYMS = {
     """,
     "change events": "psdb.sync.follower psdb.sync.renames psdb_configsvr.foreign.copying",
     "verbs of log entries": """
-        psdb.cli.tool_options psdb.recovery.catalog_log psdb_shardsvr.change_streams.events
+        psdb.commands.common.journals psdb.recovery.catalog_log psdb_shardsvr.change_streams.events
         psdb.recovery.undo.losses psdb.recovery.undo.selection
         psdb_shardsvr.commands.replay.catalog psdb_shardsvr.commands.replay.entries
         psdb_store.catalog_changes psdb_store.log.log_writer psdb_store.records.catalog

@@ -11,7 +11,7 @@ from bson import ObjectId
 from bson.datetime_ms import DatetimeMS
 from pymongo import MongoClient
 
-from psdb.client.addresses import addresses_of
+from psdb.client.target import Target
 from psdb.shell.commands import Exit, Session
 from psdb.shell.connection import Connection
 from psdb.shell.engine import Engine
@@ -32,7 +32,7 @@ class Shell:
     """A shell in this process. Its current collection, `c`, has one document."""
 
     def __init__(self, uri):
-        self.session = Session([Connection(addresses_of(uri), {})], "scripted", "c")
+        self.session = Session([Connection(Target.parse(uri))], "scripted", "c")
         self.engine = Engine(Host(self.session).answer)
         self.db = self.session.client.scripted
         self.db.c.insert_one({"_id": 1})

@@ -1,6 +1,6 @@
 """The mark of a data directory or a backup that must not be served without authentication.
 
-`psdb.directory.secured_directory` decides when a directory is marked, and what that means for a start.
+`psdb.directory.secured_directory` decides when a directory is marked, and what follows from that.
 """
 
 from __future__ import annotations

@@ -13,7 +13,6 @@ from typing import Any, Final, NamedTuple
 
 from psdb.launch.options.config_reader import ConfigError, boolean, read_settings
 from psdb.launch.options.mongodb_options import BY_FLAG, BY_SETTING, REFUSED, SILENT_VALUES, Option
-from psdb.launch.options.server_options import DEFAULT_PORTS
 
 _COMPONENT: Final = "systemLog.component."
 _ROLES: Final = ("router", "shardsvr", "configsvr")
@@ -63,8 +62,6 @@ def expanded(argv: list[str]) -> Translation:
 
     Raises ConfigError if the file is unreadable or contains an unsupported option.
     """
-    if not argv or argv[0] not in DEFAULT_PORTS:
-        return Translation(argv, [])
     flags, notices = translate(argv)
     for role in _ROLES:
         if f"--{role}" in flags and role != argv[0]:

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final
 
+from psdb.terminal.errors import UsageError
 from psdb_base import libraries
 from psdb_base.text_files import TextError, read_text_file
 
@@ -26,7 +27,7 @@ _TRUE: Final = ("true", "yes", "on", "1")
 _FALSE: Final = ("false", "no", "off", "0")
 
 
-class ConfigError(Exception):
+class ConfigError(UsageError):
     """The configuration file is unreadable or contains an unsupported option."""
 
 

@@ -8,6 +8,9 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from psdb.terminal.arguments import Parser
+from psdb.terminal.errors import UsageError
+
 
 class Option(NamedTuple):
     """One option.
@@ -261,18 +264,10 @@ SILENT_VALUES: Final = ("wiredTiger", "iso8601-utc", "false")
 """Values of options without effect that need no notice, because they request nothing unusual."""
 
 
-class UnrecognizedError(ValueError):
-    """A command line has arguments that its command does not accept."""
-
-    def __init__(self, arguments: list[str]) -> None:
-        super().__init__(f"unrecognized arguments: {' '.join(arguments)}")
-        self.flag = arguments[0].partition("=")[0]
-
-
-def notices_for(arguments: list[str]) -> list[str]:
+def notices_for(arguments: list[str], parser: Parser) -> list[str]:
     """Return the notices for the arguments that a server's parser has left over.
 
-    Raises ValueError unless they are all flags without effect. The parser does not have these
+    Raises UsageError unless they are all flags without effect. The parser does not have these
     flags, because adding them would lengthen every startup.
     """
     notices, remaining = [], iter(arguments)
@@ -280,13 +275,13 @@ def notices_for(arguments: list[str]) -> list[str]:
         flag, equals, value = argument.partition("=")
         option = BY_FLAG.get(flag)
         if option in REFUSED:
-            raise ValueError(f"the option '{flag}' is not supported: {option.reason}")
+            raise UsageError(f"the option '{flag}' is not supported: {option.reason}")
         if option not in WITHOUT_EFFECT or (equals and not option.takes_value):
-            raise UnrecognizedError([argument, *remaining])
+            parser.refuse_unknown([argument, *remaining])
         if option.takes_value and not equals and (value := next(remaining, "--"))[:2] == "--":
-            raise ValueError(f"argument {flag}: expected one argument")
+            raise UsageError(f"argument {flag}: expected one argument")
         if value not in _CHOICES.get(flag, (value,)):
-            raise ValueError(f"argument {flag}: must be one of {', '.join(_CHOICES[flag])}")
+            raise UsageError(f"argument {flag}: must be one of {', '.join(_CHOICES[flag])}")
         if value not in SILENT_VALUES:
             notices.append(f"'{flag}' has no effect: {option.reason}")
     return notices

@@ -1,38 +1,26 @@
-"""Parsing and validation of the `psdb` command line."""
+"""Parsing and validation of a server's command line."""
 
 from __future__ import annotations
 
 import argparse
 import os
-import re
-from collections.abc import Callable, Sequence
-from functools import cache
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Final
 
-from psdb.cli import shell_options
-from psdb.cli.tool_options import add_tools, resolve_watch
 from psdb.directory.shape import Shape
 from psdb.launch import first_user
 from psdb.launch.options import mongodb_options, tls_options
 from psdb.launch.options.config_file import expanded, flag_value
-from psdb.launch.options.config_reader import ConfigError
-from psdb.launch.options.server_options import (
-    DEFAULT_PORTS,
-    add_servers,
-    add_up,
-    authenticates_servers,
-)
-from psdb.paths import with_home_expanded
-from psdb.terminal.exit_codes import EXIT_BAD_OPTIONS
+from psdb.launch.options.server_options import parser_of
+from psdb.terminal.arguments import refuse
+from psdb.terminal.errors import UsageError
 from psdb.terminal.messages import print_error
 from psdb.terminal.passwords import without_passwords
-from psdb_base import libraries, mongodb_versions
+from psdb_base import mongodb_versions
 from psdb_base.documents.values import Document
 from psdb_base.limits import PROFILING_MODES
-from psdb_base.version import PSDB_VERSION
 
-_FLAG: Final = re.compile(r"--\w[\w-]*")
 _COUNTS: Final = {
     "shards": "shards",
     "replicas": "replicas",
@@ -42,65 +30,8 @@ _COUNTS: Final = {
 """The field of `Shape` that each flag of `psdb up` sets."""
 
 
-class Parser(argparse.ArgumentParser):
-    _arguments: Sequence[str] = ()
-
-    def parse_known_args(self, args: Any = None, namespace: Any = None) -> tuple[Any, list[str]]:
-        self._arguments = args or ()
-        options, rest = super().parse_known_args(args, namespace)
-        for action in self._actions:
-            if action.metavar in ("BACKUP", "DIR", "FILE"):
-                match getattr(options, action.dest, None):
-                    case str(path):
-                        setattr(options, action.dest, with_home_expanded(path))
-                    case list(paths):
-                        setattr(options, action.dest, list(map(with_home_expanded, paths)))
-        return options, rest
-
-    def error(self, message: str) -> NoReturn:
-        """Exit as mongod does: with one line and no usage text."""
-        # argparse reports a missing argument first, even if a misspelled flag is the cause.
-        if "required" in message:
-            flags = [text.partition("=")[0] for text in self._arguments if text.startswith("--")]
-            for flag in flags:
-                if (nearest := self.nearest_flag(flag)) in _FLAG.findall(message):
-                    message += f"; did you mean {nearest} instead of {flag}?"
-                    break
-        self.exit(EXIT_BAD_OPTIONS, f"Error parsing command line: {message}\n")
-
-    def nearest_flag(self, flag: str) -> str | None:
-        """Return the documented flag that an unknown one resembles most, if any."""
-        known = {name.lower(): name for name in _FLAG.findall(self.format_help())}
-        nearest = libraries.difflib.get_close_matches(flag.lower(), known, n=1, cutoff=0.75)
-        return known[nearest[0]] if nearest and known[nearest[0]] != flag else None
-
-
-@cache
-def build_parser() -> argparse.ArgumentParser:
-    """Return the parser. It is cached so that the fork server builds it once for all children."""
-    parser = Parser(
-        prog="psdb",
-        allow_abbrev=False,
-        description="A MongoDB-compatible sharded document database.",
-        epilog="Run 'psdb COMMAND --help' for the options of a command.",
-    )
-    parser.add_argument("--version", action="version", version=f"psdb {PSDB_VERSION}")
-    commands = parser.add_subparsers(dest="command", metavar="COMMAND", required=True)
-    add_servers(commands)
-    add_tools(commands)
-    return parser
-
-
-def build_up_parser() -> argparse.ArgumentParser:
-    """Return a parser of `psdb up` alone, which is several times faster to build."""
-    parser = Parser(prog="psdb", allow_abbrev=False)
-    add_up(parser.add_subparsers(dest="command"))
-    return parser
-
-
 def parse(
     argv: list[str],
-    parser: argparse.ArgumentParser | None = None,
     *,
     notify: bool = True,
     stored_shape: Callable[[Path], Shape | None] = lambda _: None,
@@ -110,55 +41,42 @@ def parse(
     With `notify`, the options that have no effect are listed on stderr. `stored_shape` returns the
     topology in a data directory, which supplies the flags that `psdb up` was not given.
     """
-    parser = parser or build_parser()
+    parser = parser_of(argv[0])
     try:
         argv, notices = expanded(argv)
-        options, rest = parser.parse_known_args(argv)
-        if options.command == "shell":
-            rest = shell_options.resolve(options, rest)
-        if options.command == "status":
-            resolve_watch(options)
+        options, rest = parser.parse_known(argv[1:])
         if options.command == "up":
-            _resolve_topology(
-                options, None if options.repair else stored_shape(Path(options.dbpath))
-            )
+            stored = None if options.repair else stored_shape(Path(options.dbpath))
+            _resolve_topology(options, stored)
             options.first_user = first_user.from_environment(os.environ)
-        if getattr(options, "mongodb_version", None) and hasattr(options, "parameters"):
-            chosen = {mongodb_versions.PARAMETER: options.mongodb_version}
-            options.parameters = (options.parameters or {}) | chosen
-        if options.command in DEFAULT_PORTS:
-            notices += mongodb_options.notices_for(rest)
-            if options.parameters:  # their table imports a part of the server
-                from psdb_server.mongodb_parameters import remove_unimplemented  # noqa: PLC0415
+        options.parameters = parameters_of(options)
+        notices += mongodb_options.notices_for(rest, parser)
+        if options.parameters:  # their table imports a part of the server
+            from psdb_server.mongodb_parameters import remove_unimplemented  # noqa: PLC0415
 
-                notices += remove_unimplemented(options.parameters)
-            _resolve_addresses(options, flag_value(argv, "--bind_ip"))
-            options.tls = tls_options.tls_options(options)
-            if getattr(options, "notablescan", False):
-                options.parameters = {"notablescan": "true", **(options.parameters or {})}
-            _resolve_auth(options)
-            _check_security(options)
-            _check_topology(options)
-            _check_process(options)
-            _check_testing(options)
-        elif rest:
-            raise mongodb_options.UnrecognizedError(rest)
-    except mongodb_options.UnrecognizedError as error:
-        parser.error(f"{error}{_suggestion(error.flag, options.command)}")
-    except (ConfigError, ValueError) as error:
-        parser.error(str(error))
+            notices += remove_unimplemented(options.parameters)
+        _resolve_addresses(options, flag_value(argv, "--bind_ip"))
+        options.tls = tls_options.tls_options(options)
+        if getattr(options, "notablescan", False):
+            options.parameters = {"notablescan": "true", **(options.parameters or {})}
+        _resolve_auth(options)
+        _check_security(options)
+        _check_topology(options)
+        _check_process(options)
+        _check_testing(options)
+    except ValueError as error:  # that includes the errors of the parameters and of the version
+        refuse(str(error))
     for notice in notices if notify else ():
         print_error(notice)
     return options
 
 
-def _suggestion(flag: str, command: str) -> str:
-    """Return the end of an error message that names the command's most similar flag, if any."""
-    commands = Parser().add_subparsers()
-    add_servers(commands)
-    add_tools(commands)
-    nearest = commands.choices[command].nearest_flag(flag)
-    return f"; did you mean {nearest}?" if nearest else ""
+def parameters_of(options: argparse.Namespace) -> dict[str, str] | None:
+    """Return the values of `--setParameter`, with the version of MongoDB if one is chosen."""
+    parameters: dict[str, str] | None = options.parameters
+    if not options.mongodb_version:
+        return parameters
+    return (parameters or {}) | {mongodb_versions.PARAMETER: options.mongodb_version}
 
 
 def _resolve_topology(options: argparse.Namespace, stored: Shape | None) -> None:
@@ -182,36 +100,38 @@ def _resolve_addresses(options: argparse.Namespace, given: str | None) -> None:
 
 def _check_process(options: argparse.Namespace) -> None:
     if options.syslog and options.logpath:
-        raise ValueError("--syslog cannot be used with --logpath")
+        raise UsageError("--syslog cannot be used with --logpath")
     has_own_logs = options.command == "up" and not shape_of(options).is_one_process
     if options.fork and not (options.shutdown or options.logpath or options.syslog or has_own_logs):
-        raise ValueError("--fork has to be used with --logpath or --syslog")
+        raise UsageError("--fork has to be used with --logpath or --syslog")
 
 
 def _resolve_auth(options: argparse.Namespace) -> None:
     """Enable the authentication that other options imply. `mongod` cannot waive it."""
+    has_certificate = options.tls is not None and options.tls.membership != "keyFile"
+    options.authenticates_servers = bool(options.keyFile) or has_certificate
     if options.noauth and not options.asMongod:
         return
     has_administrator = getattr(options, "first_user", None) is not None
-    if has_administrator or (authenticates_servers(options) and not options.transitionToAuth):
+    if has_administrator or (options.authenticates_servers and not options.transitionToAuth):
         options.auth = True
 
 
 def _check_security(options: argparse.Namespace) -> None:
-    """Raise ValueError if the flags conflict, or leave the servers unable to authenticate."""
+    """Raise UsageError if the flags conflict, or leave the servers unable to authenticate."""
     if options.auth and options.noauth:
-        raise ValueError("--noauth cannot be used when authentication is enabled")
+        raise UsageError("--noauth cannot be used when authentication is enabled")
     if getattr(options, "markSecured", False) and not options.auth:
-        raise ValueError("--markSecured requires --auth")
+        raise UsageError("--markSecured requires --auth")
     mode = "keyFile" if options.tls is None else options.tls.membership
     generates_key = options.command == "up"
     if mode in ("sendKeyFile", "sendX509") and not options.keyFile and not generates_key:
-        raise ValueError(f"--clusterAuthMode {mode} requires --keyFile")
+        raise UsageError(f"--clusterAuthMode {mode} requires --keyFile")
     if options.transitionToAuth and (options.auth or not options.keyFile):
-        raise ValueError("--transitionToAuth must be used with keyFile, and without --auth")
+        raise UsageError("--transitionToAuth must be used with keyFile, and without --auth")
     has_peers = options.command == "router" or getattr(options, "replSet", "")
     if options.auth and has_peers and not options.keyFile and mode != "x509":
-        raise ValueError(
+        raise UsageError(
             "authentication on a router or replica set member requires --keyFile, "
             "so that the servers can authenticate to each other"
         )
@@ -219,32 +139,32 @@ def _check_security(options: argparse.Namespace) -> None:
 
 def _check_topology(options: argparse.Namespace) -> None:
     if options.command == "router" and options.sharedPort == 0:
-        raise ValueError("--sharedPort must not be 0: all routers have to use the same port")
+        raise UsageError("--sharedPort must not be 0: all routers have to use the same port")
     if options.command != "up":
         return
     shape = shape_of(options)
     shape.check()
     if options.grow and shape.is_one_process:
-        raise ValueError("--grow needs a count above 1, such as --shards 2 or --replicas 3")
+        raise UsageError("--grow needs a count above 1, such as --shards 2 or --replicas 3")
     if options.sharedPort is not None and (options.replset or shape.is_one_process):
-        raise ValueError("--sharedPort requires separate router processes; try --routers 2")
+        raise UsageError("--sharedPort requires separate router processes; try --routers 2")
     for flag, is_given in (
         ("--logpath", options.logpath),
         ("--logRotate reopen", options.logRotate == "reopen"),
         ("--syslog", options.syslog),
     ):
         if is_given and not shape.is_one_process:
-            raise ValueError(
+            raise UsageError(
                 f"{flag} cannot be used with multiple processes: each has its own log in --dbpath"
             )
     if options.shutdown and not shape.is_one_process:
-        raise ValueError("--shutdown cannot be used with multiple processes: send SIGTERM instead")
+        raise UsageError("--shutdown cannot be used with multiple processes: send SIGTERM instead")
 
 
 def _check_testing(options: argparse.Namespace) -> None:
     enabled = (options.parameters or {}).get("enableTestCommands", "").lower() in ("1", "true")
     if options.testClock and not enabled:
-        raise ValueError("--testClock requires --setParameter enableTestCommands=1")
+        raise UsageError("--testClock requires --setParameter enableTestCommands=1")
 
 
 def shape_of(options: argparse.Namespace) -> Shape:

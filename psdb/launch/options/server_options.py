@@ -1,364 +1,231 @@
-"""Flags of the server subcommands: `psdb up`, `router`, `shardsvr` and `configsvr`."""
+"""Flags of the servers: `psdb up`, `router`, `shardsvr` and `configsvr`."""
 
 from __future__ import annotations
 
 import argparse
+from functools import cache
 from typing import Any, Final
 
 from psdb.launch.options import tls_options
+from psdb.launch.options.inheritance import Heirs, declaring
 from psdb.terminal import argument_types as types
+from psdb.terminal.arguments import Flags, Parser
 from psdb_base import mongodb_versions
 from psdb_base.limits import CONNECTIONS_MAX
+from psdb_server.diagnostics.control_groups import cores_available
 
 DEFAULT_PORTS: Final = {"up": 27017, "router": 27017, "shardsvr": 27018, "configsvr": 27019}
-STORAGE_FLAGS: Final = (
-    "cacheSizeMB",
-    "durability",
-    "oplogMinRetentionHours",
-    "oplogSize",
-    "profile",
-    "wiredTigerCacheSizeGB",
-)
-"""Options of servers that store data. Each is None unless it is given."""
+_AUTO_ROUTERS_MAX: Final = 8
+_FACILITIES: Final = ("auth", "daemon", "user", *(f"local{number}" for number in range(8)))
+ALL, NONE, SUPERVISED, TEMPORARY = Heirs.ALL, Heirs.NONE, Heirs.SUPERVISED, Heirs.TEMPORARY
 
 
-def add_servers(commands: Any) -> None:
-    """Add the server subcommands to the result of `add_subparsers`."""
-    add_up(commands)
-    router = _add_server(commands, "router", "start a query router (like mongos)")
-    router.add_argument(
-        "--configdb",
-        required=True,
-        type=types.address,
-        metavar="[SET/]HOST:PORT,…",
-        help="addresses of the config servers",
-    )
-    router.add_argument(
-        "--waitForCatalog",
-        action="store_true",
-        help="do not listen until a config server has answered, so that drivers use other routers",
-    )
-    router.add_argument("--router", action="store_true", help=argparse.SUPPRESS)
-    router.set_defaults(repair=False, shutdown=False)
-    _add_shared_port(router)
-    for name, summary in (
-        ("shardsvr", "start a shard, replica set member or standalone server (like mongod)"),
-        ("configsvr", "start a config server (like mongod --configsvr)"),
-    ):
-        member = _add_server(commands, name, summary)
-        _add_storage(member, "/data/db")
-        member.add_argument(
-            "--replSet",
-            "--replSetName",
-            metavar="NAME",
-            default="",
-            help="name of this server's replica set",
-        )
-        member.add_argument(f"--{name}", action="store_true", help=argparse.SUPPRESS)
-        member.add_argument("--noClusterRole", action="store_true", help=argparse.SUPPRESS)
-        # Like the previous flag, this one reports no role, but `addShard` still accepts the server.
-        member.add_argument("--unsharded", action="store_true", help=argparse.SUPPRESS)
+class AutoRouterCount(int):
+    """A router count from `--routers auto`, which also implies a shared port."""
 
 
-def authenticates_servers(options: argparse.Namespace) -> bool:
-    """Return whether a server has a key or a certificate with which it proves its membership."""
-    return bool(options.keyFile) or (
-        options.tls is not None and options.tls.membership != "keyFile"
-    )
+def _router_count(text: str) -> int:
+    if text != "auto":
+        if not text.lstrip("-").isdecimal():
+            raise argparse.ArgumentTypeError(f"invalid int value: {text!r}")
+        return int(text)
+    return AutoRouterCount(min(cores_available(), _AUTO_ROUTERS_MAX))
 
 
-def add_set_parameter(parser: Any) -> None:
-    parser.add_argument(
-        "--setParameter",
-        action=types.SetParameter,
-        dest="parameters",
-        metavar="NAME=VALUE",
-        help="set a server parameter; may be repeated",
-    )
-    parser.add_argument(
-        mongodb_versions.FLAG,
-        type=mongodb_versions.series,
-        choices=list(mongodb_versions.CHOICES),
-        help=f"behave as this version of MongoDB (default: {mongodb_versions.LATEST})",
-    )
+class _SetParameter(argparse.Action):
+    """Collects repeated `--setParameter name=value` flags in a dictionary."""
+
+    def __call__(self, parser: Any, namespace: Any, values: Any, *_: Any) -> None:
+        name, equals, value = values.partition("=")
+        if not equals or not name:
+            parser.error(
+                "Illegal option assignment: setParameter must be given as name=value, got "
+                f"'{values}'"
+            )
+        setattr(namespace, self.dest, {**(getattr(namespace, self.dest) or {}), name: value})
 
 
-def add_up(commands: Any) -> None:
-    parser = _add_server(commands, "up", "start a complete cluster on this machine")
-    _add_storage(parser, "psdb-data")
-    group = parser.add_argument_group(
+def declare_up(flags: Flags) -> None:
+    _declare_server(flags, "up")
+    _declare_storage(flags, "psdb-data")
+    topology = flags.section(
         "topology",
         "By default, one process runs a router, a config server and one shard. With --replset or "
         "any count above 1, each server runs in its own process.",
     )
-    for name, converter, text in (
-        ("shards", int, "number of shards"),
-        ("replicas", int, "number of members in each shard, or in the --replset replica set"),
-        ("configsvrs", int, "number of config servers"),
-        (
-            "routers",
-            types.router_count,
-            "number of routers, or 'auto' for one per CPU core behind a shared port",
-        ),
+    add = declaring(topology)
+    for name, text in (
+        ("shards", "shards"),
+        ("replicas", "members in each shard, or in the --replset replica set"),
+        ("configsvrs", "config servers"),
+        ("routers", "routers, or 'auto' for one per CPU core behind a shared port"),
     ):
-        group.add_argument(
-            f"--{name}", type=converter, metavar="N", help=f"{text} (default: as in --dbpath, or 1)"
-        )
-    group.add_argument(
-        "--replset",
-        "--replSet",
-        "--replSetName",
-        metavar="NAME",
-        default="",
-        help="start a replica set with this name instead of a sharded cluster",
-    )
-    group.add_argument(
-        "--grow",
-        action="store_true",
-        help="turn the single process in --dbpath into a cluster of processes with the same data; "
-        "this cannot be undone",
-    )
-    _add_shared_port(group)
-    group = parser.add_argument_group("dashboard")
-    group.add_argument(
-        "--dashboard",
-        type=types.port,
-        nargs="?",
-        const=0,
-        metavar="PORT",
-        help="serve the web dashboard on localhost (default port: 8081)",
-    )
-    group.add_argument(
-        "--dashboardWrites",
-        action="store_true",
-        help="allow killOp, $out and $merge in the dashboard when authentication is disabled",
-    )
+        text = f"number of {text} (default: as in --dbpath, or 1)"
+        add(TEMPORARY, f"--{name} N", text, type=_router_count if name == "routers" else int)
+    text = "start a replica set with this name instead of a sharded cluster"
+    add(TEMPORARY, "--replset --replSet --replSetName NAME", text, default="")
+    text = "turn the single process in --dbpath into a cluster of processes with the same data"
+    add(NONE, "--grow", f"{text}; this cannot be undone")
+    _declare_shared_port(topology)
+    add = declaring(flags.section("dashboard"))
+    text = "serve the web dashboard on localhost (default port: 8081)"
+    add(NONE, "--dashboard PORT", text, type=types.port, nargs="?", const=0)
+    text = "allow killOp, $out and $merge in the dashboard when authentication is disabled"
+    add(NONE, "--dashboardWrites", text)
 
 
-def _add_shared_port(parser: Any) -> None:
-    parser.add_argument(
-        "--sharedPort",
-        type=types.port,
-        metavar="PORT",
-        help="additional port shared by all routers, for clients that use loadBalanced=true",
-    )
+def declare_router(flags: Flags) -> None:
+    _declare_server(flags, "router")
+    add, text = declaring(flags), "addresses of the config servers"
+    add(NONE, "--configdb [SET/]HOST:PORT,…", text, required=True, type=types.address)
+    text = "do not listen until a config server has answered, so that drivers use other routers"
+    add(NONE, "--waitForCatalog", text)
+    add(NONE, "--router")
+    flags.container.set_defaults(repair=False, shutdown=False)
+    _declare_shared_port(flags)
 
 
-def _add_server(commands: Any, name: str, summary: str) -> argparse.ArgumentParser:
-    """Add a subcommand with the flags that every server takes."""
-    parser: argparse.ArgumentParser = commands.add_parser(
-        name, allow_abbrev=False, help=summary, description=summary, usage="%(prog)s [OPTIONS]"
-    )
-    parser.add_argument(
-        "-f",
-        "--config",
-        metavar="FILE",
-        help="read options from a mongod configuration file; flags take precedence",
-    )
-    add_set_parameter(parser)
-    parser.add_argument("--supervised", action="store_true", help=argparse.SUPPRESS)
-    parser.add_argument("--faults", action="store_true", help=argparse.SUPPRESS)
-    parser.add_argument("--asMongod", action="store_true", help=argparse.SUPPRESS)
-    # This requests what PSDB does by default.
-    parser.add_argument("--nounixsocket", action="store_true", help=argparse.SUPPRESS)
-    parser.add_argument("--enableMajorityReadConcern", choices=("true",), help=argparse.SUPPRESS)
-    _add_network(parser, DEFAULT_PORTS[name])
-    _add_process(parser)
-    _add_logging(parser)
-    _add_security(parser)
-    tls_options.add_server_flags(parser)
-    _add_testing(parser)
+def declare_shardsvr(flags: Flags, role: str = "shardsvr") -> None:
+    _declare_server(flags, role)
+    _declare_storage(flags, "/data/db")
+    add = declaring(flags)
+    add(NONE, "--replSet --replSetName NAME", "name of this server's replica set", default="")
+    add(NONE, f"--{role}")
+    add(NONE, "--noClusterRole")
+    add(NONE, "--unsharded")  # it too reports no role, but `addShard` still accepts the server
+
+
+def declare_configsvr(flags: Flags) -> None:
+    declare_shardsvr(flags, "configsvr")
+
+
+@cache
+def parser_of(role: str) -> Parser:
+    """Return a server's parser. It is cached so that the fork server builds it for all children."""
+    parser = Parser(prog=f"psdb {role}", usage="%(prog)s [OPTIONS]")
+    parser.set_defaults(command=role)
+    declarations = (declare_up, declare_router, declare_shardsvr, declare_configsvr)
+    dict(zip(DEFAULT_PORTS, declarations, strict=True))[role](Flags(parser))
     return parser
 
 
-def _add_network(parser: argparse.ArgumentParser, port: int) -> None:
-    group = parser.add_argument_group("network")
-    group.add_argument(
-        "--port",
-        type=types.port,
-        default=port,
-        help="port to listen on; 0 selects a free port (default: %(default)s)",
-    )
-    group.add_argument(
-        "--bind_ip",
-        default="127.0.0.1",
-        metavar="ADDRESSES",
-        help="comma-separated addresses to listen on (default: %(default)s)",
-    )
-    group.add_argument("--bind_ip_all", action="store_true", help="listen on all IPv4 addresses")
-    group.add_argument(
-        "--ipv6", action="store_true", help="also listen on ::1, or on :: with --bind_ip_all"
-    )
-    group.add_argument(
-        "--maxConns",
-        type=types.connection_limit,
-        default=CONNECTIONS_MAX,
-        metavar="N",
-        help="maximum number of client connections, capped at 80%% of the open-file limit "
-        "(default: %(default)s)",
-    )
-    group.add_argument(
-        "--networkMessageCompressors",
-        default="snappy,zstd,zlib",
-        metavar="NAMES",
-        help="comma-separated wire compressors, or 'disabled' (default: %(default)s)",
-    )
+def declare_parameters(flags: Flags) -> None:
+    add, text = declaring(flags), "set a server parameter; may be repeated"
+    add(ALL, "--setParameter NAME=VALUE", text, action=_SetParameter, dest="parameters")
+    text = f"behave as this version of MongoDB (default: {mongodb_versions.LATEST})"
+    choices = list(mongodb_versions.CHOICES)
+    # This flag, like --notablescan, is passed on as a parameter.
+    add(NONE, mongodb_versions.FLAG, text, type=mongodb_versions.series, choices=choices)
 
 
-def _add_process(parser: argparse.ArgumentParser) -> None:
-    group = parser.add_argument_group("process management")
-    group.add_argument(
-        "--fork",
-        action="store_true",
-        help="continue in the background once ready; a single process needs --logpath or --syslog",
-    )
-    group.add_argument("--pidfilepath", metavar="FILE", help="write the process id to FILE")
+def _declare_shared_port(flags: Flags) -> None:
+    text = "additional port shared by all routers, for clients that use loadBalanced=true"
+    declaring(flags)(SUPERVISED, "--sharedPort PORT", text, type=types.port)
 
 
-def _add_logging(parser: argparse.ArgumentParser) -> None:
-    group = parser.add_argument_group("logging and monitoring")
-    group.add_argument("--logpath", metavar="FILE", help="write the log to FILE instead of stdout")
-    group.add_argument(
-        "--logappend",
-        action="store_false",
-        dest="rotates_log",
-        default=False,
-        help="append to an existing log; only the launchers and the image rename it by default",
-    )
-    group.add_argument(
-        "--nologappend", action="store_true", dest="rotates_log", help=argparse.SUPPRESS
-    )
-    group.add_argument(
-        "--logRotate",
-        choices=("rename", "reopen"),
-        help="what logRotate and SIGUSR1 do with the log file (default: rename)",
-    )
-    group.add_argument("--syslog", action="store_true", help="write the log to syslog")
-    group.add_argument(
-        "--syslogFacility",
-        choices=("auth", "daemon", "user", *(f"local{number}" for number in range(8))),
-        default="user",
-        metavar="NAME",
-        help="facility for --syslog (default: %(default)s)",
-    )
-    group.add_argument(
-        "-v", "--verbose", action="count", default=0, help="log debug messages; repeat for more"
-    )
-    group.add_argument("--quiet", action="store_true", help="do not log individual connections")
-    group.add_argument(
-        "--slowms",
-        type=types.milliseconds,
-        metavar="MS",
-        help="log operations that take at least MS milliseconds (default: 100)",
-    )
-    group.add_argument(
-        "--slowOpSampleRate",
-        type=types.fraction,
-        metavar="FRACTION",
-        help="fraction of slow operations to log, from 0 to 1 (default: 1)",
-    )
-    group.add_argument(
-        "--metricsPort",
-        type=types.port,
-        metavar="PORT",
-        help="serve Prometheus metrics over HTTP on this port",
-    )
+def _declare_server(flags: Flags, role: str) -> None:
+    """Declare the flags that every server takes."""
+    add, text = declaring(flags), "read options from a mongod configuration file"
+    add(NONE, "-f --config FILE", f"{text}; flags take precedence")
+    declare_parameters(flags)
+    add(NONE, "--supervised")
+    add(NONE, "--asMongod")
+    add(NONE, "--nounixsocket")  # these two request what PSDB does by default
+    add(NONE, "--enableMajorityReadConcern", choices=("true",))
+    _declare_network(flags.section("network"), DEFAULT_PORTS[role])
 
+    add = declaring(flags.section("process management"))
+    text = "continue in the background once ready; a single process needs --logpath or --syslog"
+    add(NONE, "--fork", text)
+    add(NONE, "--pidfilepath FILE", "write the process id to FILE")
+    _declare_logging(flags.section("logging and monitoring"))
+    _declare_security(flags.section("security"))
+    tls_options.declare(flags.section("TLS"))
 
-def _add_security(parser: argparse.ArgumentParser) -> None:
-    group = parser.add_argument_group("security")
-    group.add_argument(
-        "--auth", action="store_true", help="require clients to authenticate, and enforce roles"
-    )
-    group.add_argument(
-        "--noauth",
-        action="store_true",
-        help="serve clients without a login for this start, despite a key file or a secured "
-        "directory; servers still use their key",
-    )
-    group.add_argument(
-        "--keyFile",
-        metavar="FILE",
-        help="shared key with which servers authenticate to each other; implies --auth",
-    )
-    group.add_argument(
-        "--transitionToAuth",
-        action="store_true",
-        help="accept both authenticated and unauthenticated servers and clients, to enable "
-        "authentication without downtime; requires --keyFile",
-    )
-    group.add_argument(
-        "--noscripting",
-        action="store_true",
-        help="disable server-side JavaScript ($where, $function, $accumulator, mapReduce)",
-    )
-
-
-def _add_testing(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--scanReport", help=argparse.SUPPRESS)
-    parser.add_argument_group("testing").add_argument(
-        "--testClock",
-        metavar="FILE",
-        help="let the _psdbClock command move $$NOW and TTL expiry; servers with the same FILE "
+    add = declaring(flags.section("testing"))
+    add(ALL, "--faults")
+    add(ALL, "--scanReport PATH")
+    add(
+        ALL,
+        "--testClock FILE",
+        "let the _psdbClock command move $$NOW and TTL expiry; servers with the same FILE "
         "share one clock; requires --setParameter enableTestCommands=1",
     )
 
 
-def _add_storage(parser: argparse.ArgumentParser, dbpath: str) -> None:
-    group = parser.add_argument_group("storage")
-    group.add_argument(
-        "--dbpath", default=dbpath, metavar="DIR", help="data directory (default: %(default)s)"
+def _declare_network(flags: Flags, port: int) -> None:
+    add, text = declaring(flags), "port to listen on; 0 selects a free port (default: %(default)s)"
+    add(NONE, "--port PORT", text, type=types.port, default=port)
+    text = "comma-separated addresses to listen on (default: %(default)s)"
+    add(SUPERVISED, "--bind_ip ADDRESSES", text, default="127.0.0.1")
+    add(SUPERVISED, "--bind_ip_all", "listen on all IPv4 addresses")
+    add(NONE, "--ipv6", "also listen on ::1, or on :: with --bind_ip_all")  # it extends --bind_ip
+    text = "maximum number of client connections, capped at 80%% of the open-file limit"
+    text += " (default: %(default)s)"
+    add(ALL, "--maxConns N", text, type=types.connection_limit, default=CONNECTIONS_MAX)
+    text = "comma-separated wire compressors, or 'disabled' (default: %(default)s)"
+    add(ALL, "--networkMessageCompressors NAMES", text, default="snappy,zstd,zlib")
+
+
+def _declare_logging(flags: Flags) -> None:
+    add = declaring(flags)
+    add(NONE, "--logpath FILE", "write the log to FILE instead of stdout")
+    text = "append to an existing log; only the launchers and the image rename it by default"
+    add(NONE, "--logappend", text, action="store_false", dest="rotates_log", default=False)
+    add(NONE, "--nologappend", dest="rotates_log")
+    text = "what logRotate and SIGUSR1 do with the log file (default: rename)"
+    add(NONE, "--logRotate", text, choices=("rename", "reopen"))
+    add(NONE, "--syslog", "write the log to syslog")
+    text = "facility for --syslog (default: %(default)s)"
+    add(NONE, "--syslogFacility NAME", text, choices=_FACILITIES, default="user")
+    add(ALL, "-v --verbose", "log debug messages; repeat for more", action="count", default=0)
+    add(ALL, "--quiet", "do not log individual connections")
+    text = "log operations that take at least MS milliseconds (default: 100)"
+    add(ALL, "--slowms MS", text, type=types.milliseconds)
+    text = "fraction of slow operations to log, from 0 to 1 (default: 1)"
+    add(ALL, "--slowOpSampleRate FRACTION", text, type=types.fraction)
+    text = "serve Prometheus metrics over HTTP on this port"
+    add(NONE, "--metricsPort PORT", text, type=types.port)
+
+
+def _declare_security(flags: Flags) -> None:
+    add = declaring(flags)
+    add(NONE, "--auth", "require clients to authenticate, and enforce roles")
+    text = "serve clients without a login for this start, despite a key file or a secured directory"
+    add(NONE, "--noauth", f"{text}; servers still use their key")
+    text = "shared key with which servers authenticate to each other; implies --auth"
+    add(SUPERVISED, "--keyFile FILE", text)
+    add(
+        SUPERVISED,
+        "--transitionToAuth",
+        "accept both authenticated and unauthenticated servers and clients, to enable "
+        "authentication without downtime; requires --keyFile",
     )
-    group.add_argument(
-        "--markSecured",
-        action="store_true",
-        help="mark --dbpath as secured even without a user or a key, and also as mongod",
-    )
-    parser.set_defaults(marks_at_first_user=False)
-    group.add_argument(
-        "--repair", action="store_true", help="run psdb repair on --dbpath, and exit"
-    )
-    group.add_argument(
-        "--shutdown", action="store_true", help="stop the server that runs on --dbpath, and exit"
-    )
-    cache = group.add_mutually_exclusive_group()
-    cache.add_argument(
-        "--cacheSizeMB",
-        type=types.megabytes,
-        metavar="MB",
-        help="each server's memory for documents and indexes (default: half of RAM above 1 GB, at "
-        "least 256, or a quarter of less than 1 GB, which the servers of one psdb up share)",
-    )
-    cache.add_argument(
-        "--wiredTigerCacheSizeGB",
-        type=types.cache_gigabytes,
-        metavar="GB",
-        help="same as --cacheSizeMB, in gigabytes",
-    )
-    group.add_argument(
-        "--oplogSize", type=types.megabytes, metavar="MB", help="size of the oplog (default: 990)"
-    )
-    group.add_argument(
-        "--oplogMinRetentionHours",
-        type=types.hours,
-        metavar="HOURS",
-        help="keep oplog entries at least this long, even beyond --oplogSize (default: 0)",
-    )
-    group.add_argument(
-        "--profile",
-        type=int,
-        choices=(0, 1, 2),
-        metavar="LEVEL",
-        help="default profiler level: 0 off, 1 slow operations, 2 all operations (default: 0)",
-    )
-    group.add_argument(
-        "--notablescan",
-        action="store_true",
-        help="reject queries that would scan a whole collection (the notablescan parameter)",
-    )
-    group.add_argument(
-        "--durability",
-        choices=("disk", "none"),
-        help="'none' skips fsync, so a crash can lose acknowledged writes; use it only for tests "
-        "(default: disk)",
-    )
+    text = "disable server-side JavaScript ($where, $function, $accumulator, mapReduce)"
+    add(ALL, "--noscripting", text)
+
+
+def _declare_storage(flags: Flags, dbpath: str) -> None:
+    flags.container.set_defaults(marks_at_first_user=False)
+    storage = flags.section("storage")
+    add = declaring(storage)
+    add(TEMPORARY, "--dbpath DIR", "data directory (default: %(default)s)", default=dbpath)
+    text = "mark --dbpath as secured even without a user or a key, and also as mongod"
+    add(SUPERVISED, "--markSecured", text)
+    add(NONE, "--repair", "run psdb repair on --dbpath, and exit")
+    add(NONE, "--shutdown", "stop the server that runs on --dbpath, and exit")
+    add_cache = declaring(storage.exclusive())
+    text = "each server's memory for documents and indexes (default: half of RAM above 1 GB, at "
+    text += "least 256, or a quarter of less than 1 GB, which the servers of one psdb up share)"
+    add_cache(ALL, "--cacheSizeMB MB", text, type=types.megabytes)
+    text = "same as --cacheSizeMB, in gigabytes"
+    add_cache(ALL, "--wiredTigerCacheSizeGB GB", text, type=types.cache_gigabytes)
+    add(ALL, "--oplogSize MB", "size of the oplog (default: 990)", type=types.megabytes)
+    text = "keep oplog entries at least this long, even beyond --oplogSize (default: 0)"
+    add(ALL, "--oplogMinRetentionHours HOURS", text, type=types.hours)
+    text = "default profiler level: 0 off, 1 slow operations, 2 all operations (default: 0)"
+    add(ALL, "--profile LEVEL", text, type=int, choices=(0, 1, 2))
+    text = "reject queries that would scan a whole collection (the notablescan parameter)"
+    add(NONE, "--notablescan", text)
+    text = "'none' skips fsync, so a crash can lose acknowledged writes; use it only for tests"
+    add(ALL, "--durability", f"{text} (default: disk)", choices=("disk", "none"))

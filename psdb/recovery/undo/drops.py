@@ -16,6 +16,7 @@ from psdb.recovery.undo.lineage import CatalogEffect, staging_namespace
 from psdb.recovery.undo.mistake import Mistake
 from psdb.recovery.undo.replay import Replay
 from psdb.recovery.undo.selection import Write
+from psdb.terminal.errors import CommandError
 from psdb.terminal.progress import Progress
 from psdb_base.collection_definitions import STORED_FUNCTIONS
 from psdb_base.documents import order
@@ -140,7 +141,7 @@ class Drops:
         for drop in drops:
             dropped, count = self.dropped[drop.effect.uuid], missing[drop.effect.uuid]
             if count < 0 and "count" in drop.change:
-                raise ValueError(
+                raise CommandError(
                     f"the journal of {log.source.path} has more documents of {dropped.ns} than "
                     "were dropped, so it cannot tell which to return; use psdb restore"
                 )

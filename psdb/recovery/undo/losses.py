@@ -21,6 +21,7 @@ from psdb.recovery.undo.history import History
 from psdb.recovery.undo.lineage import CATALOG_EFFECT, Lineage, catalog_effects
 from psdb.recovery.undo.mistake import Mistake
 from psdb.recovery.undo.selection import TimeRange
+from psdb.terminal.errors import CommandError
 from psdb.terminal.progress import Progress
 from psdb_base.documents.order import Collation
 from psdb_base.documents.values import Document
@@ -248,12 +249,12 @@ def _bases(mistake: Mistake, backup: Sequence[Inventory]) -> dict[MemberLog, Sal
     for log, first_index in mistake.first_indexes.items() if backup else ():
         member = _continued_member(log, backup)
         if member is None and log.start.index:
-            raise ValueError(
+            raise CommandError(
                 f"the journal of {log.source.path} does not continue the backup: that is from "
                 f"before {wall_text(log.first_ms)}, or of another deployment"
             )
         if member is not None and member.journal.end.index >= first_index:
-            raise ValueError("the backup was made after that operation began; use an earlier one")
+            raise CommandError("the backup was made after that operation began; use an earlier one")
         if member is not None:
             bases[log] = Salvage(real_world(), member.dbpath)
     return bases

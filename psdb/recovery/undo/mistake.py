@@ -18,6 +18,7 @@ from psdb.recovery.undo.lineage import (
     is_temporary,
 )
 from psdb.recovery.undo.selection import OneCommand, Selection, TimeRange, digest_of
+from psdb.terminal.errors import CommandError
 from psdb_base.collection_definitions import is_copied
 from psdb_server.arguments.namespaces import OUT_PREFIX, RENAME_SUFFIX
 from psdb_store.log import commands
@@ -28,7 +29,7 @@ from psdb_store.log.spans import span_of
 class Mistake:
     """Reads the logs once, for the selected entries and for all catalog changes.
 
-    Raises ValueError if they cannot be undone. A collection is identified by its present name.
+    Raises CommandError if they cannot be undone. A collection is identified by its present name.
 
     Attributes:
         operation: The command, unless a range of time is selected.
@@ -71,7 +72,7 @@ class Mistake:
         self._resolve_runs()
         self.drops = {uuid: some for uuid, some in self.drops.items() if _is_user_data(some)}
         if self.operation and not (self.written or self.drops or self.dropped_indexes):
-            raise ValueError(
+            raise CommandError(
                 f"that {self.operation.name} has destroyed nothing that an undo restores. System "
                 "collections are excluded, and another rename reverses a rename"
             )
@@ -148,7 +149,7 @@ class Mistake:
             elif undecided and (b'"kind":"commit"' in line or b'"kind":"abort"' in line):
                 undecided.discard(Entry(log, line).digest)
         if undecided:
-            raise ValueError(
+            raise CommandError(
                 f"{log.source.path} has not logged the commit of a selected transaction; repeat "
                 "the command when its server has"
             )
@@ -220,9 +221,9 @@ class _Run:
 def _check_writable(effect: RawEffect) -> None:
     db, _, name = effect.ns.partition(".")
     if effect.series:
-        raise ValueError(f"writes to the time series {effect.ns} cannot be undone")
+        raise CommandError(f"writes to the time series {effect.ns} cannot be undone")
     if name.startswith("system.") or db in ("config", "local"):
-        raise ValueError(f"writes to the system collection {effect.ns} cannot be undone")
+        raise CommandError(f"writes to the system collection {effect.ns} cannot be undone")
 
 
 def _is_user_data(drops: list[CatalogEffect]) -> bool:

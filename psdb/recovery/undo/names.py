@@ -16,6 +16,7 @@ from typing import Final
 from psdb.recovery import journal_listing
 from psdb.recovery.journal_listing import MemberLog, Operation
 from psdb.recovery.times import Limit, parse_limit
+from psdb.terminal.errors import CommandError
 from psdb_store.log.history import entry_times
 from psdb_store.log.segments import is_catalog
 from psdb_store.log.spans import span_of
@@ -30,12 +31,12 @@ def name_of(operation: Operation) -> str:
 
 
 def time_in(name: str) -> Limit:
-    """Return the time in a name, or in either column of `psdb journal`. Raises ValueError."""
+    """Return the time in a name, or in either column of `psdb journal`. Raises CommandError."""
     parts = _NAME.fullmatch(name)
     try:
         return parse_limit(f"{parts[1]}:{parts[2]}" if parts else name)
     except argparse.ArgumentTypeError:
-        raise ValueError(
+        raise CommandError(
             f"{name!r} is neither the name nor the time of an operation; omit it to list them"
         ) from None
 
@@ -53,7 +54,7 @@ def may_begin(time: Limit, line: bytes) -> bool:
 
 
 def find(logs: Sequence[MemberLog], name: str) -> Operation:
-    """Return the operation with a name or time. Raises ValueError unless there is exactly one.
+    """Return the operation with a name or time. Raises CommandError unless there is exactly one.
 
     The logs have kept the entries that `may_begin` it. Its counts therefore are not complete.
     """
@@ -65,12 +66,14 @@ def find(logs: Sequence[MemberLog], name: str) -> Operation:
         if name_of(one) == name or not _NAME.fullmatch(name)
     ]
     if not found:
-        raise ValueError(f"the journal has no delete, update or drop {name}; omit it to list them")
+        raise CommandError(
+            f"the journal has no delete, update or drop {name}; omit it to list them"
+        )
     if len(found) > 1:
         choices = ", ".join(f"{name_of(one)} ({one.name} on {one.namespace_text})" for one in found)
-        raise ValueError(f"several operations have the time {name}; name one of {choices}")
+        raise CommandError(f"several operations have the time {name}; name one of {choices}")
     if found[0].is_approximate:
-        raise ValueError(
+        raise CommandError(
             "that operation was logged by version 0.3.0 or earlier, which did not record where a "
             "command ends; use psdb restore --replayFrom"
         )

@@ -24,7 +24,7 @@ from psdb.terminal.progress import Progress
 
 
 class Plan:
-    """Raises ValueError if the undo is refused as a whole.
+    """Raises CommandError if the undo is refused as a whole.
 
     Attributes:
         lacks_history: The journals do not have all that the undo needs.

@@ -13,6 +13,8 @@ from typing import Any, Final
 
 from pymongo import MongoClient
 
+from psdb.client.target import Target
+from psdb.client.topology import is_router
 from psdb.directory.data_directory import DirectoryError
 from psdb.recovery.journal_listing import log_name
 from psdb.recovery.journals import Source
@@ -40,7 +42,7 @@ class Caught:
             such a set, so the undo must not depend on it.
     """
 
-    def __init__(self, client: MongoClient[Any], sources: Sequence[Source]) -> None:
+    def __init__(self, target: Target, client: MongoClient[Any], sources: Sequence[Source]) -> None:
         self.sources: dict[str, Source] = {}
         self.last_at = 0
         self.without_primary: set[str] = set()
@@ -52,8 +54,8 @@ class Caught:
             primary: Document | None = hello
             if members[0].shares_clock or not members[0].set_name:
                 primary = {}  # the directory is that of the only server
-            elif server.is_router(hello):
-                primary = _primary_of(members)
+            elif is_router(hello):
+                primary = _primary_of(target, members)
             elif not hello["isWritablePrimary"]:
                 raise DirectoryError(
                     "the server at --uri is not the primary; omit --uri, or add ?replicaSet=NAME"
@@ -80,12 +82,12 @@ class Caught:
             time.sleep(_POLL_SECONDS)
 
 
-def _primary_of(members: list[Source]) -> Document | None:
+def _primary_of(target: Target, members: list[Source]) -> Document | None:
     """Return the `hello` of a set's primary."""
     hosts = {row["host"] for one in members for row in (one.membership or {}).get("members", ())}
     deadline = time.monotonic() + WAIT_SECONDS
     while time.monotonic() < deadline:
-        for _, hello in server.hellos(sorted(hosts)):
+        for _, hello in server.hellos(target, sorted(hosts)):
             if hello.get("setName") == members[0].set_name:
                 if hello["isWritablePrimary"]:
                     return hello

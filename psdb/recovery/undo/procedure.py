@@ -20,130 +20,57 @@ an interrupted undo, and changes nothing after a finished one.
 from __future__ import annotations
 
 import argparse
-import sqlite3
 import sys
-from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
 
 from msgspec.structs import replace
-from pymongo import MongoClient
 from pymongo.errors import ConnectionFailure, OperationFailure
 
+from psdb.client.target import Target
+from psdb.client.target_flags import flags_of
 from psdb.directory.data_directory import DirectoryError
 from psdb.recovery import journal_listing
-from psdb.recovery.journal_listing import Filter, MemberLog, Operation, Survey, latest_logs
-from psdb.recovery.journals import Source, sources_in
+from psdb.recovery.journal_listing import MemberLog, Operation, Survey, latest_logs
+from psdb.recovery.journals import Source
 from psdb.recovery.times import Limit, wall_text
-from psdb.recovery.undo import listing, names, server
+from psdb.recovery.undo import names, server
 from psdb.recovery.undo.losses import Losses, read_backup, restore_origin_of
 from psdb.recovery.undo.mistake import Mistake
 from psdb.recovery.undo.plan import Plan
 from psdb.recovery.undo.primaries import Caught
 from psdb.recovery.undo.report import TITLE, Report, check_writable, say
-from psdb.recovery.undo.selection import KINDS, TimeRange, short_digest
+from psdb.recovery.undo.selection import TimeRange, short_digest
+from psdb.terminal.errors import CommandError
 from psdb.terminal.exit_codes import EXIT_FAILED
 from psdb.terminal.messages import error_summary
 from psdb.terminal.progress import Progress
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 
-_LISTED: Final = 20
-_LISTING_FLAGS: Final = ("last", "minDocuments")
-_FILTER_FLAGS: Final = ("namespace", "operation")
-_UNDO_FLAGS: Final = ("backup", "ignoreField", "out", "uri", "yes")
 
-
-def run(options: argparse.Namespace) -> int:
-    """List the operations, or undo some. Return the exit code."""
-    options.dbpath = options.dbpath or ["psdb-data"]
-    _check_flags(options)
-    try:
-        with sources_in(options.dbpath) as sources:
-            if options.name is None and options.since is None:
-                return _list(sources, options)
-            with server.connected(options, sources) as (client, connection), ExitStack() as stack:
-                return _Undo(client, sources, options, stack).run(connection)
-    except sqlite3.OperationalError as error:
-        raise ValueError(
-            f"a temporary file has failed ({error}); set TMPDIR to a directory with more room"
-        ) from error
-
-
-def _check_flags(options: argparse.Namespace) -> None:
-    def refuse(flags: Sequence[str], reason: str) -> None:
-        for flag in flags:
-            if getattr(options, flag) not in (None, []):
-                raise ValueError(f"--{flag} {reason}")
-
-    if options.name is not None:
-        refuse(("since", "until"), "selects a range of writes; omit it, or the NAME")
-        refuse(_LISTING_FLAGS, "applies only to the list; omit it, or the NAME")
-        refuse(_FILTER_FLAGS, "applies only to the list and to --since; omit it, or the NAME")
-        names.time_in(options.name)
-    elif options.since is not None:
-        refuse(_LISTING_FLAGS, "applies only to the list; omit it, or --since")
-        if not options.namespace:
-            raise ValueError("--since needs --namespace, the database or collection to reverse")
-        for kind in set(options.operation).difference(KINDS):
-            raise ValueError(f"a range does not reverse a {kind}; undo that by its NAME")
-    else:
-        refuse(["until"], "needs --since")
-        refuse(_UNDO_FLAGS, "needs the NAME of an operation, or --since")
-        if "insert" in options.operation:
-            raise ValueError("the list has no inserts; --operation insert needs --since")
-    for field in options.ignoreField:
-        if "" in field.split(".") or field.partition(".")[0] == "_id":
-            raise ValueError(f"--ignoreField needs the path of a field besides _id, not {field!r}")
-
-
-def _list(sources: list[Source], options: argparse.Namespace) -> int:
-    last = _LISTED if options.last is None else options.last
-    if last < 0:
-        raise ValueError("--last cannot be negative")
-    wanted = Filter(options.operation, options.namespace, options.minDocuments)
-    with Progress(f"{TITLE}: reading", 0) as progress:
-        logs = latest_logs(sources, Survey(on_read=progress.add))
-        found = listing.rows_of(logs, wanted)
-    listing.print_table(found[-last:])
-    if 0 < last < len(found):
-        say(f"Omitted as older: {len(found) - last}. --last 0 lists them.")
-    if options.minDocuments is None:
-        say("--minDocuments 1 also lists updates of single documents.")
-    code = journal_listing.report_reach(logs, TITLE)
-    if found:
-        say("Add a NAME to see what would return. Nothing changes until you agree.")
-    if any(row.is_run for row in found[-last:]):
-        say("For a range, add its --since and --until, with its --namespace and --operation.")
-    return code
-
-
-class _Undo:
+class Undo:
     """One undo, from reading the journals to its result."""
 
     def __init__(
-        self,
-        client: MongoClient[Any],
-        sources: list[Source],
-        options: argparse.Namespace,
-        stack: ExitStack,
+        self, target: Target, sources: list[Source], options: argparse.Namespace, stack: ExitStack
     ) -> None:
-        self._client, self._sources, self._options, self._stack = client, sources, options, stack
+        self._target, self._sources, self._options, self._stack = target, sources, options, stack
+        self._client = stack.enter_context(server.client_of(target))
         self._backup = read_backup(options.backup)
         self._ignored = {tuple(field.split(".")) for field in options.ignoreField}
         self._range: TimeRange | None = None
         self._read()
 
     def _read(self) -> None:
-        options, caught = self._options, Caught(self._client, self._sources)
+        options, caught = self._options, Caught(self._target, self._client, self._sources)
         survey = Survey([one.journal.end for one in self._backup])
         if options.name is not None:
             survey = replace(survey, keeps=partial(names.may_begin, names.time_in(options.name)))
         with Progress(f"{TITLE}: reading", 0) as progress:
             self._logs = latest_logs(self._sources, replace(survey, on_read=progress.add))
             for gap in filter(None, (log.gap for log in self._logs)):
-                raise ValueError(f"the journal cannot be read to its end: {gap}")
+                raise CommandError(f"the journal cannot be read to its end: {gap}")
             self._mistake = Mistake(self._logs, self._subject(caught))
             with Progress(TITLE, 0, "documents replayed") as replaying:
                 self._losses = Losses(self._logs, self._mistake, self._backup, replaying)
@@ -174,18 +101,17 @@ class _Undo:
     def _plan(self) -> Plan:
         return Plan(self._client, self._mistake, self._losses, self._ignored)
 
-    def run(self, connection: list[str]) -> int:
-        """`connection` has the flags with which `psdb import` reaches the server."""
+    def run(self) -> int:
         options, mistake, plan = self._options, self._mistake, self._plan()
         if self._range is not None and not (mistake.written or plan.shortfalls):
             journal_listing.report_reach(self._logs, TITLE)
-            raise ValueError(
+            raise CommandError(
                 f"the journal has no such write to {', '.join(options.namespace)} from "
                 f"{options.since} until {self._range.until}; omit --since to list the operations"
             )
         for name in options.namespace:
             if not self._losses.has_namespace(name):
-                raise ValueError(f"there is no database or collection {name}; check --namespace")
+                raise CommandError(f"there is no database or collection {name}; check --namespace")
         say(f"Undoing {self._title()} would have this result:")
         has_work = plan.preview()
         if plan.lacks_history:
@@ -199,7 +125,7 @@ class _Undo:
         if not (options.yes or _is_confirmed()):
             return EXIT_FAILED
         report = self._apply(plan.total)
-        report.print_results(connection)
+        report.print_results(flags_of(self._target))
         return EXIT_FAILED if report.obstacles or report.has_failures or plan.lacks_history else 0
 
     def _title(self) -> str:
@@ -210,7 +136,7 @@ class _Undo:
         return f"the {kind} of {wall_text(operation.wall_ms)}"
 
     def _apply(self, total: int) -> Report:
-        caught = Caught(self._client, self._sources)
+        caught = Caught(self._target, self._client, self._sources)
         self._check_primaries(caught)
         with Progress(TITLE, 0, "documents replayed") as progress:
             if not self._losses.catch_up(caught.sources, progress):
@@ -223,7 +149,7 @@ class _Undo:
             if isinstance(error, OperationFailure) and error.code not in RETRYABLE_CODES:
                 raise
             until = f", with --until {self._range.until}," if self._range else ""
-            raise ValueError(
+            raise CommandError(
                 f"a server has stepped down or stopped ({error_summary(error)}); repeat the "
                 f"command{until} to finish the undo"
             ) from error
@@ -242,7 +168,7 @@ def _explain_history(logs: list[MemberLog], *, has_backup: bool) -> None:
 
 def _is_confirmed() -> bool:
     if not (sys.stdin and sys.stdin.isatty()):
-        raise ValueError("nothing was changed; without a terminal, add --yes to agree")
+        raise CommandError("nothing was changed; without a terminal, add --yes to agree")
     try:
         answer = input("Undo it? [y/N] ")
     except EOFError:

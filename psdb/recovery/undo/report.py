@@ -13,6 +13,7 @@ from typing import BinaryIO, Final
 
 from psdb.recovery.undo import paths
 from psdb.recovery.undo.reversal import Reversal
+from psdb.terminal.errors import CommandError
 from psdb.terminal.messages import print_line
 from psdb.terminal.progress import Progress
 from psdb.transfer.extended_json.writer import to_json, write_json
@@ -118,12 +119,12 @@ def _with_parents(values: dict[paths.Path, bytes]) -> dict[paths.Path, bytes]:
 
 
 def check_writable(directory: Path) -> None:
-    """Raise ValueError unless the files of a report can be created there."""
+    """Raise CommandError unless the files of a report can be created there."""
     try:
         directory.mkdir(parents=True, exist_ok=True)
         TemporaryFile(dir=directory).close()
     except OSError as error:
-        raise ValueError(
+        raise CommandError(
             f"nothing was changed, because the earlier versions that cannot return could not be "
             f"saved in {directory.absolute()} ({error.strerror}); give a writable --out"
         ) from error

@@ -7,26 +7,23 @@ identify its server. The process that holds its lock can. It writes its addresse
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
-from contextlib import ExitStack, contextmanager, suppress
-from contextvars import copy_context
+from contextlib import contextmanager, suppress
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from pymongo import MongoClient
 from pymongo.errors import ConnectionFailure, OperationFailure
 
-from psdb.client import connecting
-from psdb.client.addresses import addresses_of
+from psdb.client.target import Target
+from psdb.client.topology import is_router
 from psdb.directory import cluster_file, data_directory, server_file
 from psdb.directory.data_directory import DirectoryError
 from psdb.embedded import lease
-from psdb.embedded import serving as directories
-from psdb.launch.options.tls_options import tool_flags
+from psdb.embedded.serving import served
 from psdb.recovery.journals import Source
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
@@ -42,66 +39,58 @@ _WHOLE_CLUSTER: Final = (
 
 
 @contextmanager
-def connected(
-    options: argparse.Namespace, sources: Sequence[Source]
-) -> Iterator[tuple[MongoClient[Any], list[str]]]:
-    """Yield a client, and the flags with which another tool would reach the same server."""
-    directory, running = options.dbpath[0], [one for one in sources if one.is_running]
-    with ExitStack() as stack:
-        if running and not lease.is_served(Path(directory)):
-            if options.uri:
-                connecting.add_client_options(addresses_of(options.uri).login)
-            uri = _checked_uri(options, running)
-            flags = _login_flags(uri)
-        else:
-            uri, flags = _lease(stack, options), [f"--dbpath={directory}"]
-        yield stack.enter_context(_client(uri)), flags
-
-
-def _lease(stack: ExitStack, options: argparse.Namespace) -> str:
-    """Open the directory as `psdb import --dbpath` does. The owner of its files needs no login."""
-    directory, *others = options.dbpath
-    if others:
-        raise DirectoryError(f"no server is running on {directory}; start the deployment")
-    if connecting.arguments() or (options.uri and not lease.is_served(Path(directory))):
+def own_server(given: Target, dbpaths: list[str], sources: Sequence[Source]) -> Iterator[Target]:
+    """Yield the server of some directories. `given` has the login, and perhaps an address."""
+    directory, running = dbpaths[0], [one for one in sources if one.is_running]
+    is_served = lease.is_served(Path(directory))
+    if running and not is_served:
+        yield _checked(given, dbpaths, running)
+        return
+    if dbpaths[1:]:
+        raise DirectoryError(f"no server is running on {directory}", "start the deployment")
+    if not (is_served and given.hosts) and (given.hosts or given.login):
         raise DirectoryError(
-            f"no server is running on {directory}; start it, or omit --uri, the login and TLS to "
-            "open the directory itself"
+            f"no server is running on {directory}",
+            "start it, or omit the address, the login and TLS to open the directory itself",
         )
-    given = options.uri and _hello_at(options.uri)  # the URI of a client of `psdb.open`
-    held = argparse.Namespace(command="undo", served_directory=directory)
-    stack.enter_context(directories.serving(held))
-    if given and _process(given) != _process(_hello_at(held.uri)):
-        raise _foreign(options)
-    return str(held.uri)
+    hello = _hello_at(given) if given.hosts else None  # the URI of a client of `psdb.open`
+    # The owner of the files needs no login, as in `psdb import --dbpath`.
+    with served(Target(directory=directory), "psdb undo", writes=True) as target:
+        if hello and _process(hello) != _process(_hello_at(target)):
+            raise _foreign(dbpaths)
+        yield target
 
 
-def _checked_uri(options: argparse.Namespace, sources: list[Source]) -> str:
+def _checked(given: Target, dbpaths: list[str], sources: list[Source]) -> Target:
     known = list(filter(None, (server_file.read(Path(one.path)) for one in sources)))
     processes = {one.process_id for one in known}
     own: dict[str, Document] = {}
-    if not (options.uri and processes):
-        own = _own_servers(options.dbpath, sources, known)
+    if not (given.hosts and processes):
+        own = _own_servers(given, dbpaths, sources, known)
         processes.update(map(_process, own.values()))
-    uri: str = options.uri or _uri_of(own, options.dbpath[0])
-    with _client(uri) as client:
+    target = given if given.hosts else given.at(_uri_of(own, dbpaths[0]))
+    with client_of(target) as client:
         hello = client.admin.command("hello")
-        routers = (one.address for one in _listed(options.dbpath) if one.role == "router")
+        routers = (one.address for one in _listed(dbpaths) if one.role == "router")
         if is_router(hello) and _process(hello) not in processes:
-            processes.update(_process(reply) for _, reply in hellos(routers))
-        if not _is_own(client, hello, processes, sources):
-            raise _foreign(options)
+            processes.update(_process(reply) for _, reply in hellos(target, routers))
+        if not _is_own(target, client, hello, processes, sources):
+            raise _foreign(dbpaths)
         if is_router(hello):
             _check_all_shards(client, sources)
         elif any(map(_is_in_cluster, sources)):
             raise DirectoryError(
                 f"{sources[0].path} belongs to a sharded cluster. {_WHOLE_CLUSTER}"
             )
-    return uri
+    return target
 
 
 def _is_own(
-    client: MongoClient[Document], hello: Document, processes: set[str], sources: list[Source]
+    target: Target,
+    client: MongoClient[Document],
+    hello: Document,
+    processes: set[str],
+    sources: list[Source],
 ) -> bool:
     """Return whether a server is one of some processes, or of their replica set or cluster."""
     if not processes:  # the server could not write its file, or is of version 0.10.0
@@ -112,7 +101,7 @@ def _is_own(
     peers = [host for role in ("hosts", "passives", "arbiters") for host in hello.get(role, ())]
     if is_router(hello):
         peers = list(client.admin.command("getShardMap")["hosts"])
-    return any(_process(reply) in processes for _, reply in hellos(peers))
+    return any(_process(reply) in processes for _, reply in hellos(target, peers))
 
 
 def _check_all_shards(client: MongoClient[Document], sources: list[Source]) -> None:
@@ -135,11 +124,14 @@ def _listed(dbpaths: Sequence[str]) -> list[cluster_file.Process]:
 
 
 def _own_servers(
-    dbpaths: Sequence[str], sources: list[Source], known: list[server_file.RunningServer]
+    login: Target,
+    dbpaths: Sequence[str],
+    sources: list[Source],
+    known: list[server_file.RunningServer],
 ) -> dict[str, Document]:
     """Return the `hello` of servers on some directories, and of the routers of `psdb up`."""
     if listed := _listed(dbpaths):
-        return dict(hellos(one.address for one in listed))
+        return dict(hellos(login, (one.address for one in listed)))
     members = [
         row["host"]
         for one in sources
@@ -147,10 +139,10 @@ def _own_servers(
         for row in (one.membership or {}).get("members", ())
     ]
     if not known:
-        return dict(hellos(members))
+        return dict(hellos(login, members))
     # From another container, only the address in the configuration leads to the server.
     processes = {one.process_id for one in known}
-    replies = hellos([*(address for one in known for address in one.addresses), *members])
+    replies = hellos(login, [*(address for one in known for address in one.addresses), *members])
     return dict(islice((row for row in replies if _process(row[1]) in processes), 1))
 
 
@@ -173,36 +165,30 @@ def _is_in_cluster(source: Source) -> bool:
     return data_directory.is_in_cluster(inventory)
 
 
-def _client(uri: str) -> MongoClient[Document]:
-    return MongoClient(
-        uri,
-        readPreference="primary",
-        serverSelectionTimeoutMS=_SELECTION_MS,
-        **connecting.arguments(),
-    )
+def client_of(target: Target) -> MongoClient[Document]:
+    return target.client(_SELECTION_MS, readPreference="primary")
 
 
-def _hello_at(uri: str) -> Document:
-    with _client(uri) as client:
+def _hello_at(target: Target) -> Document:
+    with client_of(target) as client:
         return client.admin.command("hello")
 
 
-def hellos(addresses: Iterable[str]) -> Iterator[tuple[str, Document]]:
+def hellos(login: Target, addresses: Iterable[str]) -> Iterator[tuple[str, Document]]:
     """Yield the replies of the servers that answer, as they arrive. None is given the login."""
     pool = ThreadPoolExecutor()
-    probes = {pool.submit(copy_context().run, _probe, one): one for one in dict.fromkeys(addresses)}
+    probes = {pool.submit(_probe, login, one): one for one in dict.fromkeys(addresses)}
     pool.shutdown(wait=False)
     for probe in as_completed(probes):
         with suppress(ConnectionFailure):
             yield probes[probe], probe.result()
 
 
-def _probe(address: str) -> Document:
-    settings = connecting.arguments()
+def _probe(login: Target, address: str) -> Document:
     # A certificate need not name the address on which its server listens.
-    is_strict = settings.get("tls") and "tlsInsecure" not in settings
+    is_strict = login.tls.get("tls") and "tlsInsecure" not in login.tls
     lenient = {"tlsAllowInvalidHostnames": True} if is_strict else {}
-    with connecting.direct_client(address, _PROBE_MS, logs_in=False, **lenient) as client:
+    with login.direct_client(address, _PROBE_MS, logs_in=False, **lenient) as client:
         return client.admin.command("hello")
 
 
@@ -210,17 +196,5 @@ def _process(hello: Document) -> str:
     return str(hello["topologyVersion"]["processId"])
 
 
-def is_router(hello: Document) -> bool:
-    return hello.get("msg") == "isdbgrid"
-
-
-def _foreign(options: argparse.Namespace) -> DirectoryError:
-    return DirectoryError(f"the server at --uri does not run on {', '.join(options.dbpath)}")
-
-
-def _login_flags(uri: str) -> list[str]:
-    """Return the flags for the addresses and the login of a connection, without its secrets."""
-    addresses = addresses_of(uri)
-    set_name = addresses.options.get("replicaset")
-    public = f"mongodb://{','.join(addresses)}/" + (f"?replicaSet={set_name}" if set_name else "")
-    return [f"--uri={public}", *tool_flags(connecting.arguments())]
+def _foreign(dbpaths: list[str]) -> DirectoryError:
+    return DirectoryError(f"the server at that address does not run on {', '.join(dbpaths)}")

@@ -11,6 +11,7 @@ from pymongo import MongoClient
 
 from psdb.recovery.undo.lineage import is_staging
 from psdb.recovery.undo.reversal import Reversal
+from psdb.terminal.errors import CommandError
 from psdb_base import collection_definitions
 from psdb_base.collection_definitions import Definition
 from psdb_base.documents.values import Document
@@ -107,12 +108,12 @@ def look_up(client: MongoClient[Any], ns: str) -> Definition | None:
 
 
 def existing(client: MongoClient[Any], ns: str) -> Target:
-    """Return the target for writes to a collection. Raises ValueError if an undo refuses them."""
+    """Return the target for writes to a collection. Raises CommandError if an undo refuses them."""
     found = None if is_staging(ns) else look_up(client, ns)
     if found is None or found.is_view:
         return Target(ns, obstacle="the collection was dropped since; undo that first")
     if found.is_capped:
-        raise ValueError(f"writes to the capped collection {ns} cannot be undone")
+        raise CommandError(f"writes to the capped collection {ns} cannot be undone")
     specs = [found.options | {"key": {"_id": 1}}, *found.indexes.values()]
     lifetimes = tuple(Lifetime.of(spec) for spec in specs if "expireAfterSeconds" in spec)
     skips_validation = bool(found.options.get("validator")) and may_skip_validation(client, ns)

@@ -26,6 +26,7 @@ from psdb.recovery.undo.statements import (
     verb_of,
 )
 from psdb.recovery.undo.targets import Target
+from psdb.terminal.errors import CommandError
 from psdb.terminal.messages import error_summary
 from psdb.transfer.raw_documents import encode_document, raw_document
 from psdb_base import undo_marks
@@ -222,7 +223,7 @@ class Writer:
             with self._client.start_session() as session:
                 return session.with_transaction(attempt, write_concern=WriteConcern("majority"))
         except NetworkTimeout as error:  # how the driver ends its repetitions
-            raise ValueError(
+            raise CommandError(
                 f"a transaction of {documents:,} documents has not finished "
                 f"({error_summary(error)}); if it needs more time, raise the server parameter "
                 "transactionLifetimeLimitSeconds. Then repeat the command"

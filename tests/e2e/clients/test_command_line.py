@@ -14,6 +14,8 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
+from psdb.cli import program
+from psdb.commands.status import _address_and_interval
 from psdb.directory.layout import Layout
 from psdb.directory.shape import Shape
 from psdb.launch.child_arguments import command_line
@@ -87,7 +89,7 @@ def test_storage_flags_reach_the_processes_of_a_cluster(tmp_path: Path) -> None:
     layout = Layout.plan(tmp_path, shape, 0, lambda: next(ports))
     for process in layout.processes:
         line = " ".join(command_line(options, layout, process))
-        assert ("--cacheSizeMB 7 --oplogSize 5" in line) == (process.role != "router")
+        assert ("--cacheSizeMB=7 --oplogSize=5" in line) == (process.role != "router")
 
 
 def test_a_router_has_no_storage_flags() -> None:
@@ -226,10 +228,8 @@ def test_counting_decodes_nothing(server: Server) -> None:
 
 @pytest.mark.parametrize(("cores", "routers"), [(3, 3), (64, 8)])
 def test_routers_auto_follows_the_core_count(monkeypatch, cores, routers):
-    from psdb.launch.options import parsing as options
-
     monkeypatch.setattr("os.sched_getaffinity", lambda _: range(cores), raising=False)
-    assert options.parse(["up", "--routers", "auto"]).routers == routers
+    assert parse(["up", "--routers", "auto"]).routers == routers
 
 
 @pytest.mark.long
@@ -253,7 +253,7 @@ def test_sigusr1_rotates_the_logs_of_all_processes(tmp_path: Path) -> None:
 )
 def test_a_misspelled_flag_gets_a_suggestion(arguments, ending, capsys) -> None:
     with pytest.raises(SystemExit):
-        parse(arguments.split())
+        program.main(arguments.split())
     assert capsys.readouterr().err.strip().endswith(ending)
 
 
@@ -263,8 +263,8 @@ def test_a_tilde_in_a_path_is_the_home_unless_the_path_exists(tmp_path, monkeypa
     (tmp_path / "~/old").mkdir(parents=True)
     assert parse(["up", "--dbpath=~/new"]).dbpath == "/home/ann/new"
     assert parse(["up", "--dbpath=~/old"]).dbpath == "~/old"
-    assert parse(["journal", "--dbpath=~/a"]).dbpath == ["/home/ann/a"]
-    options = parse(["export", "-c", "~", "--out=~/a", "--dbpath=~/b"])
+    assert program.parse(["journal", "--dbpath=~/a"]).dbpath == ["/home/ann/a"]
+    options = program.parse(["export", "-c", "~", "--out=~/a", "--dbpath=~/b"])
     assert (options.out, options.served_directory) == ("/home/ann/a", "/home/ann/b")
 
 
@@ -273,11 +273,10 @@ def test_watch_takes_an_interval_or_is_followed_by_the_address(capsys) -> None:
         ("--watch db:1", 2), ("db:1 --watch", 2), ("--watch 0.5 db:1", 0.5), ("db:1 --watch=3", 3),
         ("--watch mongodb://db:1/ --json", 2), ("db:1", None),
     ):  # fmt: skip
-        options = parse(["status", *words.split()])
-        assert (options.addresses, options.watch) == (["db:1"], seconds)
+        address, interval = _address_and_interval(program.parse(["status", *words.split()]))
+        assert ("db:1" in address, interval) == (True, seconds)
     for words in ("--watch 5s", "--watch db:1 db:2", "--watch db:port"):
-        with pytest.raises(SystemExit, match="2"):
-            parse(["status", *words.split()])
+        assert program.main(["status", *words.split()]) == 2
         assert words.split()[1] in capsys.readouterr().err
 
 

@@ -58,7 +58,6 @@ def test_flags_win_over_the_file(tmp_path: Path) -> None:
         ["up", "--port", "2", f"--config={path}", "--setParameter", "ttlMonitorSleepSecs=6"]
     )
     assert (options.port, options.parameters) == (2, {"ttlMonitorSleepSecs": "6"})
-    assert expanded(["ping", "--config", path]).flags == ["ping", "--config", path]
 
 
 @pytest.mark.parametrize(
@@ -110,7 +109,7 @@ def test_settings_reach_child_processes(tmp_path: Path) -> None:
     options = parse(["up", "--replicas", "3", "--config", path])
     layout = Layout.plan(tmp_path / "x", Shape("", 3, 1, 1, 1), 1000, lambda: 2000)
     for process in layout.processes:
-        assert "--slowms" in command_line(options, layout, process)
+        assert "--slowms=7" in command_line(options, layout, process)
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from pymongo import MongoClient
@@ -91,17 +92,21 @@ def test_bad_paths_and_connection_strings(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     line = only_line(run_psdb("backup", str(tmp_path / "file" / "x"), "--dbpath", str(tmp_path)))
     assert "Not a directory; check the path" in line
-    line = only_line(run_psdb("backup", str(tmp_path / "x"), "--uri", "mongodb://"))
-    assert "invalid connection settings" in line
+    line = only_line(run_psdb("backup", str(tmp_path / "x"), "--uri", "mongodb://"), 2)
+    assert "invalid connection string" in line
 
 
+@pytest.mark.parametrize("kind", [KeyError, ValueError])
 def test_an_unexpected_error_has_no_traceback(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
+    kind: type[Exception],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    tmp_path: Path,
 ) -> None:
-    monkeypatch.setattr("psdb.recovery.restore.restore", lambda *_: {}["key"])
+    monkeypatch.setattr("psdb.commands.restore.restore", Mock(side_effect=kind(1)))
     assert main(["restore", str(tmp_path), "--dbpath", str(tmp_path / "data")]) == 1
     assert capsys.readouterr().err == (
-        "psdb restore: unexpected KeyError: 'key'; add --verbose for the traceback\n"
+        f"psdb restore: unexpected {kind.__name__}: 1; add --verbose for the traceback\n"
     )
 
 

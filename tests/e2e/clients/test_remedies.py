@@ -13,7 +13,7 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
-from psdb.status import rendering as status
+from psdb.status.rendering import render
 from psdb_server.auth.relay_rules import MONITORING
 from support.certificates import Authority
 from support.errors import code_of
@@ -59,7 +59,7 @@ class Operator:
             rows = [
                 r for r in report["findings"] if (r["kind"], bool(r["command"])) == (kind, command)
             ]
-            return rows and status.render(report | {"findings": rows[:1]})
+            return rows and render(report | {"findings": rows[:1]})
 
         self.seen.add(kind)
         return wait_until(find, kind, seconds=60)

@@ -15,11 +15,13 @@ from pymongo.errors import OperationFailure
 
 from e2e.cluster.up import Cluster
 from e2e.dashboard.dashboards import Dashboard
+from psdb.client.target import Target
 from psdb.directory.layout import Layout
 from psdb.directory.shape import Shape
 from psdb.launch.child_arguments import command_line
 from psdb.launch.options.parsing import parse
-from psdb.status import rendering as status
+from psdb.status.rendering import render
+from psdb.status.report import collect
 from psdb.terminal.passwords import without_passwords
 from support import processes
 from support.servers import Server
@@ -110,14 +112,14 @@ def startup_warnings(uri: str, **login: str) -> str:
 def test_unenforced_users_are_reported(tmp_path: Path, command: str) -> None:
     flags = [command, "--dbpath", str(tmp_path / "data")]
     with Server(flags, tmp_path / "data") as server, MongoClient(server.uri) as client:
-        assert status.collect(f"127.0.0.1:{server.port}")["unprotected"] == []
+        assert collect(Target.parse(f"127.0.0.1:{server.port}"))["unprotected"] == []
         client.admin.command("createUser", "ada", pwd="p", roles=["root"])
     assert WARNING not in server.log_text()
     with Server(flags, tmp_path / "data") as server, Dashboard(server.uri) as dashboard:
         address = f"127.0.0.1:{server.port}"
         assert WARNING in startup_warnings(server.uri)
         assert f"psdb: WARNING: {WARNING}" in server.log_text()
-        assert f"WARNING: {WARNING}" in status.render(status.collect(address))
+        assert f"WARNING: {WARNING}" in render(collect(Target.parse(address)))
         wait_until(lambda: dashboard.ask("news").get("unprotected") == [address], "the banner")
     with Server([*flags, "--auth"], tmp_path / "data") as server:
         assert WARNING not in startup_warnings(server.uri, username="ada", password="p")

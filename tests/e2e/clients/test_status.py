@@ -16,7 +16,7 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
-from psdb.client.addresses import addresses_of
+from psdb.client.target import Target
 from psdb.status.balancing import failed_tasks
 from psdb.status.health import Servers
 from psdb.status.rendering import render
@@ -74,7 +74,7 @@ def test_a_connection_string_is_accepted(server: Server) -> None:
     ],
 )
 def test_addresses(text: str, found: list[str]) -> None:
-    assert addresses_of(text) == found
+    assert list(Target.parse(text).hosts) == found
 
 
 @pytest.mark.parametrize("text", ["", "h:port", ":1", "h:65536", "a,,b"])
@@ -90,15 +90,15 @@ def test_invalid_addresses(text: str) -> None:
     ("ssl=false", {"tls": False, "authSource": "db"}),
 ])  # fmt: skip
 def test_the_login_of_a_connection_string(query, login) -> None:
-    found = addresses_of(f"mongodb://a%40b:p%2B@h/db?{query}")
+    found = Target.parse(f"mongodb://a%40b:p%2B@h/db?{query}")
     assert found.login == login | {"username": "a@b", "password": "p+"}
-    assert found.uri == f"mongodb://h:27017/?{query}"
+    assert found.uri == f"mongodb://h/?{query}"
 
 
 @pytest.mark.parametrize("rest", ["h/?ssl=TRUE", "h/?tsl=true", "h/?tlsCAFile=/none", "h:0/"])
 def test_an_invalid_connection_string_is_refused_without_its_password(rest) -> None:
     with pytest.raises(ValueError, match="invalid connection string") as caught:
-        addresses_of(f"mongodb://me:secret@{rest}")
+        Target.parse(f"mongodb://me:secret@{rest}")
     assert "secret" not in str(caught.value)
 
 
@@ -110,8 +110,8 @@ def test_a_seed_list_from_dns(monkeypatch) -> None:
         return [dns.rdata.from_text("IN", "SRV", f"0 0 {n} m{n}.example.test.") for n in (1, 2)]
 
     monkeypatch.setattr("dns.resolver.resolve", resolve)
-    found = addresses_of("mongodb+srv://me:p@db.example.test/shop")
-    assert found == ["m1.example.test:1", "m2.example.test:2"]
+    found = Target.parse("mongodb+srv://me:p@db.example.test/shop")
+    assert found.hosts == ("m1.example.test:1", "m2.example.test:2")
     assert (found.login["tls"], found.options["replicaset"]) == (True, "rs0")
     assert found.uri == "mongodb+srv://db.example.test/?"
 
@@ -124,7 +124,7 @@ def test_an_unreachable_server() -> None:
 
 
 async def displayed(rows, silent=()):
-    servers = Servers()
+    servers = Servers(Target())
     try:
         return await member_rows(servers, rows, silent)
     finally:
@@ -347,4 +347,4 @@ def test_no_lag_without_a_log_and_no_uptime_when_stopped() -> None:
     ["maxIdleTimeMS=0&appName=a", "appName=a&serverSelectionTryOnce=false&waitQueueTimeoutMS=0"],
 )
 def test_options_that_state_the_drivers_default_are_accepted(query: str) -> None:
-    assert addresses_of(f"mongodb://127.0.0.1/?{query}").options == {"appname": "a"}
+    assert Target.parse(f"mongodb://127.0.0.1/?{query}").options == {"appname": "a"}

@@ -12,7 +12,7 @@ from pymongo.errors import PyMongoError
 
 from e2e.cluster.namespaces import ROOT, Network, Service, read_compose, why_not
 from psdb.container import user
-from psdb.launch.options import parsing as options
+from support.command_lines import parse
 from support.sources import PACKAGES
 from support.waiting import wait_until
 
@@ -35,7 +35,7 @@ def test_every_service_has_a_valid_command() -> None:
     for name, service in services.items():
         program, *arguments = service["command"]
         assert program == "psdb"
-        options.parse(arguments)
+        parse(arguments)
         if str(service["restart"]) == "no":
             # `up --wait` waits for a one-off service only if another service depends on its
             # completion.
@@ -57,7 +57,7 @@ def test_one_service_builds_the_image_and_the_caches_fit_one_machine() -> None:
     assert [name for name, service in services.items() if "build" in service] == ["config1"]
     assert {service["pull_policy"] for service in services.values()} == {"never"}
     members = [service["command"][1:] for service in services.values() if "volumes" in service]
-    assert sum(options.parse(command).cacheSizeMB for command in members) == 3 * 64 + 9 * 256
+    assert sum(parse(command).cacheSizeMB for command in members) == 3 * 64 + 9 * 256
 
 
 def test_the_image_has_every_package_and_can_drop_root() -> None:

@@ -13,9 +13,9 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
 from e2e.cluster.namespaces import ROOT, Network, interpolate, read_compose, why_not
-from psdb.launch.options import parsing as options
 from psdb_store.files import secured_mark
 from support.backup_kit import good
+from support.command_lines import parse
 from support.waiting import wait_until
 
 OPEN = [ROOT / "compose.yaml"]
@@ -49,7 +49,7 @@ def test_the_overrides_add_only_authentication():
     for name, service in secured.items():
         command = plain[name]["command"]
         assert service["command"] == command + SUFFIXES[command[1]]
-        options.parse(service["command"][1:])
+        parse(service["command"][1:])
         assert service["volumes"] == [*plain[name].get("volumes", ()), "key:/run/psdb:ro"]
         assert ("environment" in service) == (name == "init")
         if command[1] != "initiate":

@@ -19,7 +19,7 @@ from pymongo.errors import OperationFailure
 from e2e.cluster.namespaces import ROOT, Network, why_not
 from e2e.cluster.up import Cluster
 from psdb.directory.key_file import write_key
-from psdb.launch.options import parsing as options
+from support.command_lines import parse
 from support.replication_kit import free_ports
 
 pytestmark = pytest.mark.long
@@ -72,7 +72,7 @@ def test_the_manifests_are_consistent() -> None:
     assert all(one["selector"] in labels for one in services.values())
     for service in pods().values():
         assert service["command"][0] == "psdb"
-        options.parse(service["command"][1:])
+        parse(service["command"][1:])
     assert "--uid 10001" in (ROOT / "Dockerfile").read_text()
 
 
@@ -87,7 +87,7 @@ def test_a_drained_node_takes_no_majority_and_caches_fit_the_memory_limits() -> 
         assert rule["podAffinityTerm"]["labelSelector"] == spec["selector"]
         (container,) = pod["containers"]
         requested = int(container["resources"]["requests"]["memory"].removesuffix("Mi"))
-        assert 2 * options.parse(container["command"][1:]).cacheSizeMB <= requested
+        assert 2 * parse(container["command"][1:]).cacheSizeMB <= requested
 
 
 def test_a_rollout_outlasts_the_dns_cache_and_an_apply_meets_no_finished_job() -> None:
@@ -126,7 +126,7 @@ def test_the_guides_connection_string_keeps_cursors_and_transactions(tmp_path: A
     service = next(one["spec"] for one in manifests() if one["metadata"]["name"] == "psdb-router")
     assert service["sessionAffinity"] == "ClientIP"
     assert {one["port"] for one in service["ports"]} == {27017, address.port}
-    assert options.parse(pods()["psdb-routers"]["command"][1:]).sharedPort == address.port
+    assert parse(pods()["psdb-routers"]["command"][1:]).sharedPort == address.port
 
     # The kernel spreads the connections to one port over both routers, as the Service does.
     (port,) = free_ports(1)

@@ -85,7 +85,7 @@ def test_every_package_is_described() -> None:
 
 def flags_of(command: str) -> set[str]:
     """Return the flags that `psdb COMMAND --help` shows."""
-    from psdb.launch.options.parsing import build_parser
+    from psdb.cli.program import build_parser
 
     parser = build_parser()
     (choices,) = (
@@ -115,7 +115,7 @@ def test_every_flag_is_described_and_no_other() -> None:
 
 
 def test_documented_command_lines_parse() -> None:
-    from psdb.launch.options.parsing import build_parser
+    from psdb.cli.program import build_parser
 
     lines = [
         line
@@ -160,18 +160,9 @@ def test_the_changelog_begins_with_the_reported_version() -> None:
 
 
 def test_every_exit_code_is_described() -> None:
-    from psdb.cli import program
-    from psdb.launch import serve
-    from psdb.launch.options import parsing as options
-    from psdb.terminal import failures
+    from psdb.terminal import exit_codes
 
-    codes = {0, 1, options.EXIT_BAD_OPTIONS}
-    for module in (failures, program, serve):
-        codes |= {
-            value
-            for name, value in vars(module).items()
-            if name.startswith("EXIT_") and isinstance(value, int)
-        }
+    codes = {0, *(value for name, value in vars(exit_codes).items() if name.startswith("EXIT_"))}
     table = section(ERRORS, "Exit codes")
     assert {int(code) for code in re.findall(r"^\| (\d+) ", table, re.MULTILINE)} == codes
 

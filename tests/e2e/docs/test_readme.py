@@ -7,7 +7,7 @@ import re
 import shlex
 
 from e2e.docs.code_blocks import DEFAULT_PORT, ROOT, blocks
-from psdb.launch.options.parsing import build_parser
+from psdb.cli.program import build_parser
 
 
 def test_documented_make_targets_exist() -> None:

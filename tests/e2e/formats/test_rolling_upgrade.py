@@ -28,7 +28,8 @@ from e2e.formats.deployments import (
     version_of,
     write_and_retry,
 )
-from psdb.status import rendering as status
+from psdb.client.target import Target
+from psdb.status.report import collect
 from psdb.testing import Standalone
 from psdb_base.version import PSDB_VERSION
 from psdb_store.options import StoreOptions
@@ -115,7 +116,7 @@ def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
                 step_up(member)
                 wait_for_more()
                 write_and_retry(member, key)
-            assert status.collect(hosts[0], check=True)["writable"]
+            assert collect(Target.parse(hosts[0]), check=True)["writable"]
             upgrade(primary)
             wait_for_more()
             write_and_retry(next(filter(is_primary, members)), 5)

@@ -21,7 +21,8 @@ from e2e.formats.deployments import (
     start_set,
     write_and_retry,
 )
-from psdb.status import rendering as status
+from psdb.client.target import Target
+from psdb.status.report import collect
 from psdb_base.encoding.bson_codec import encode
 from psdb_wire.protocol import UPGRADE_PATH
 from support.forking import PSDB
@@ -46,7 +47,7 @@ def assert_refused(reply):
 
 def reported_as_old(address):
     """Return the servers for which `psdb status` names the upgrade path."""
-    found = status.collect(address)["findings"]
+    found = collect(Target.parse(address))["findings"]
     return {
         one["member"]
         for one in found

@@ -11,11 +11,12 @@ import pytest
 import yaml
 from pymongo import MongoClient
 
+from psdb.cli.program import build_parser
 from psdb.container import command_lines
 from psdb.launch.options import mongodb_options
 from psdb.launch.options.config_reader import ConfigError
 from psdb.launch.options.mongodb_options import BY_FLAG
-from psdb.launch.options.parsing import build_parser, parse
+from psdb.launch.options.parsing import parse
 from psdb.mongod.command_line import CommandLine, as_psdb
 from psdb_base.errors import MongoError
 from psdb_server import mongodb_parameters

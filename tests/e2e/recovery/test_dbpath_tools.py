@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import contextvars
 import json
 import math
 import shlex
 import shutil
 import subprocess
 import sys
-from contextlib import ExitStack
 
 import bson
 import pytest
@@ -18,8 +16,8 @@ from pymongo import MongoClient
 import psdb
 from e2e.cluster.up import Cluster
 from e2e.dashboard.dashboards import Dashboard
-from psdb.embedded.serving import serving
-from psdb.launch.options.parsing import parse
+from psdb.client.target import Target
+from psdb.embedded.serving import served
 from support.servers import Server
 from support.waiting import wait_until
 
@@ -200,11 +198,8 @@ def test_documents_expire_only_while_an_application_uses_the_directory(tmp_path,
     def expires(client):
         return client.admin.command("getParameter", ttlMonitorEnabled=1)["ttlMonitorEnabled"]
 
-    options, second = (parse([name, "--dbpath", str(tmp_path)]) for name in ("dashboard", "shell"))
-    with ExitStack() as stack:
-        for one in (options, second):
-            contextvars.copy_context().run(stack.enter_context, serving(one))
-        client = stack.enter_context(MongoClient(options.uri))
+    target = Target(directory=str(tmp_path))
+    with served(target, "first") as first, served(target, "second"), first.client() as client:
         assert not expires(client)
         with psdb.open(tmp_path):
             assert expires(client)

@@ -14,8 +14,9 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
 from e2e.runbooks.fleet import USER, Fleet, Process, ReplicaSet, eventually
+from psdb.client.target import Target
 from psdb.mongod.link import write_launchers
-from psdb.status import rendering as status
+from psdb.status.report import collect
 from support.errors import code_of
 from support.replication_kit import free_ports
 
@@ -43,7 +44,7 @@ def expect_findings(fleet, *causes):
     """Wait until `psdb status` reports exactly the findings whose causes end like this."""
 
     def match():
-        found = status.collect(fleet.routers[0].host)["findings"]
+        found = collect(Target.parse(fleet.routers[0].host))["findings"]
         found = [row["cause"] for row in found if row["kind"] != "fillingDisk"]
         return len(found) == len(causes) and all(map(str.endswith, found, causes))
 

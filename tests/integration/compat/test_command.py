@@ -6,9 +6,8 @@ import json
 
 import pytest
 
-from psdb.commands.compat import run
+from psdb.cli import main
 from psdb.compat.cases import DATABASE
-from psdb.launch.options.parsing import parse
 from psdb.testing import Standalone
 
 
@@ -19,7 +18,7 @@ def standalone():
 
 
 def compat(deployment, *flags):
-    return run(parse(["compat", deployment.uri, *flags]))
+    return main(["compat", deployment.uri, *flags])
 
 
 def test_the_score_is_printed_and_the_database_is_dropped(standalone, capsys):

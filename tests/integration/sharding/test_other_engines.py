@@ -19,7 +19,6 @@ import psdb
 from integration.sharding.writers import written
 from integration.sync.harness import snapshot
 from psdb.cli import main
-from psdb.status import rendering as status
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
 from psdb_base.identifiers.addresses import split_address
 from support.errors import code_of
@@ -469,9 +468,9 @@ def test_the_status_checks_an_external_shard(is_set, tmp_path, capsys):
             name = far.client().admin.command("hello").get("setName")
             host = "/".join(filter(None, [name, far.members[0]]))
             client.admin.command("addShard", host, name="far", foreign=True)
-            assert status.show([address], as_json=False, watch_seconds=None, check=True) == 0
+            assert main(["status", address, "--check"]) == 0
             assert "no write was tried on them: far." in capsys.readouterr().out
-        assert status.show([address], as_json=False, watch_seconds=None, check=True) == 1
+        assert main(["status", address, "--check"]) == 1
         said = capsys.readouterr().out
         assert "far: this external shard accepts no writes" in said
         assert said.endswith("Not every set can commit a write.\n")

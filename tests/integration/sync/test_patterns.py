@@ -8,8 +8,8 @@ import threading
 import pytest
 
 from integration.sync.harness import Sync
-from psdb.launch.options.parsing import build_parser
-from psdb.sync import actions as command
+from psdb.cli.program import build_parser
+from psdb.commands import sync as command
 from psdb.sync.job import RUN, read_request
 from support.errors import code_of
 from support.waiting import wait_until
@@ -200,4 +200,4 @@ def test_an_action_refuses_the_flags_of_others(tmp_path, arguments):
 def test_every_flag_declares_its_actions():
     options = vars(build_parser().parse_args(["sync"]))
     general = {"action", "command", "reverse", "state", "verbose"}
-    assert options.keys() - command._FLAGS.keys() == general
+    assert options.keys() - command._FLAGS.keys() == general | {"login_remedies"}

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from psdb.commands import import_ as commands
-from psdb.launch.options.parsing import build_parser
+from psdb.cli.program import build_parser
+from psdb.commands import export, import_
 from psdb.transfer.options import WriteOptions
 
 
@@ -19,11 +19,11 @@ def test_the_flags_of_import() -> None:
         --parseGrace skipRow --basicTypes --dateOrder dmy --totals keep --ignoreBlanks
         --useArrayIndexFields --literalNames --unescapeFormulas --omitColumn a --drop"""
     flags = build_parser().parse_args(line.split())
-    assert defaults(commands._read_options(flags, WriteOptions(mode="merge"))) == {"is_seed"}
+    assert defaults(import_._read_options(flags, WriteOptions(mode="merge"))) == {"is_seed"}
 
 
 def test_the_flags_of_export() -> None:
     line = """export -c a --type csv --fields a --query {} --sort {} --skip 1 --limit 1 --pretty
         --forceTableScan --jsonFormat canonical --jsonArray --noHeaderLine --escapeFormulas"""
     flags = build_parser().parse_args(line.split())
-    assert defaults(commands._export_options(flags)) == {"is_computed", "pipeline", "uuid"}
+    assert defaults(export._export_options(flags)) == {"is_computed", "pipeline", "uuid"}
