@@ -57,14 +57,8 @@ class Driver:
         self._cursor_handles = count(1)
 
     def calls(self) -> dict[str, Callable[..., Any]]:
-        """Return the methods that scripts may call, by name."""
-        methods: tuple[Callable[..., Any], ...] = (
-            self.connect, self.disconnect, self.address_of, self.log_in,
-            self.run_command, self.bulk_write, self.open_cursor, self.next_batch, self.close_cursor,
-            self.start_session, self.end_session, self.start_transaction, self.in_transaction,
-            self.commit_transaction, self.abort_transaction,
-        )  # fmt: skip
-        return {method.__name__: method for method in methods}
+        """Return the methods that scripts may call, which are the public ones."""
+        return {name: getattr(self, name) for name in vars(Driver) if not name.startswith("_")}
 
     # -- connections -----------------------------------------------------------------------------
 

@@ -21,10 +21,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from itertools import takewhile
-from typing import Final, NamedTuple
+from typing import Final
 
-from psdb.shell import sleeps, syntax
-from psdb.shell.tokens import DATA, END, NAME, STRING, Token, arrow_end, chain_end, token_trees
+from psdb.shell import syntax
+from psdb.shell.sleeps import Analysis, Edit
+from psdb.shell.tokens import END, NAME, STRING, Token, arrow_end, chain_end, token_trees
 
 _KEYWORD: Final = re.compile(r"\b(?:async|constructor|eval|typeof)\b")
 _STRING_OR_TEST: Final = re.compile(rf"{STRING}|([!?]|&&|\|\||==|\b(?:Boolean|if|in|while)\b)")
@@ -35,23 +36,23 @@ _EQUALITIES: Final = ("==", "!=", "===", "!==")
 _BINARY: Final = ("+", "-", "*", "/", "%", "<", ">", "in", "instanceof")
 _NULLISH: Final = ("null", "undefined", "void")
 _NO_OPERANDS: Final = ("async", "class", "extends", "for", "function", "if", "of", "super", "while")
+_WORDS: Final = set[str]()
+"""The words of `note_words` so far. Like a program's functions, they outlive it."""
 
 
-class _Edit(NamedTuple):
-    position: int
-    inserted: str
-    removed: str = ""
-    rank: int = 0
+def note_words(program: str) -> None:
+    """Only a script that may have promises pays for the edits of `sleeps.py`."""
+    _WORDS.update(re.findall(r"\b(?:async|load|Promise)\b", program))
 
 
 def instrument(code: str, *, is_top_level: bool = False) -> str:
     """Return a valid statement with the edits."""
-    insertions = sleeps.insertions(code, is_top_level=is_top_level)
-    waits = [_Edit(at, text, rank=rank) for at, text, rank in insertions]
-    needs_edits = waits or _KEYWORD.search(code)
-    if not needs_edits and not any(one[1] for one in _STRING_OR_TEST.finditer(code)):
+    has_promises = bool(_WORDS) or "async" in code
+    has_test = any(one[1] for one in _STRING_OR_TEST.finditer(code))
+    if not (has_promises or has_test or _KEYWORD.search(code)):
         return code
-    trees = token_trees(code, opaque=DATA.match)
+    trees = token_trees(code)
+    waits = Analysis(code, trees, is_top_level=is_top_level).edits if has_promises else []
     # An edit is invalid if a method is named `if`, or if the tokenizer has misread a slash.
     for has_tests, added in ((True, waits), (True, []), (False, waits), (False, [])):
         if syntax.is_valid(result := _edited(code, [*_edits(trees, has_tests=has_tests), *added])):
@@ -59,7 +60,7 @@ def instrument(code: str, *, is_top_level: bool = False) -> str:
     return code
 
 
-def _edited(code: str, edits: list[_Edit]) -> str:
+def _edited(code: str, edits: list[Edit]) -> str:
     parts, end = [], 0
     for position, inserted, removed, _ in sorted(edits, key=lambda one: (one.position, one.rank)):
         mark = f"/*<psdb {removed}>*/" if removed else f" /*<psdb*/{inserted}/*psdb>*/"
@@ -68,7 +69,7 @@ def _edited(code: str, edits: list[_Edit]) -> str:
     return "".join(parts) + code[end:]
 
 
-def _edits(siblings: list[Token], *, has_tests: bool, head: str = "") -> Iterator[_Edit]:
+def _edits(siblings: list[Token], *, has_tests: bool, head: str = "") -> Iterator[Edit]:
     """Yield the edits from the last token to the first, so that an inner one is closed first.
 
     If the tokens are in parentheses, `head` is the token before those.
@@ -80,8 +81,8 @@ def _edits(siblings: list[Token], *, has_tests: bool, head: str = "") -> Iterato
             callee = previous.text if token.text == "(" else ""
             is_eval = callee == "eval" and tokens[at + 1].text != "{"  # or else it is a method
             if is_eval and tokens[at - 2].text not in _DOTS:
-                yield _Edit(token.start, "(__shell.instrumented")
-                yield _Edit(token.end, ")")
+                yield Edit(token.start, "(__shell.instrumented")
+                yield Edit(token.end, ")")
             yield from _edits(token.children, has_tests=has_tests, head=callee)
         if previous.text in _DOTS:
             continue
@@ -105,7 +106,7 @@ def _begins_chain(previous: Token, token: Token) -> bool:
     return token.text not in _NO_OPERANDS and bool(NAME.match(token.text))
 
 
-def _chain_tests(tokens: list[Token], first: int, head: str) -> Iterator[_Edit]:
+def _chain_tests(tokens: list[Token], first: int, head: str) -> Iterator[Edit]:
     """Enclose each part of a chain that is tested. All these calls begin at its first token."""
     last = chain_end(tokens, first)
     calls: list[tuple[str, int, str]] = []  # the function, the last token, and further arguments
@@ -129,9 +130,8 @@ def _chain_tests(tokens: list[Token], first: int, head: str) -> Iterator[_Edit]:
             calls.append(("searched", last, f", {key}"))
         elif _is_tested(tokens, first, last, is_condition=head in ("Boolean", "if", "while")):
             calls.append(("tested", last, ""))
-    for name, end, _ in reversed(calls):  # `sleeps.py` may enclose a part, but not the whole
-        yield _Edit(tokens[first].start, f"__shell.{name}(", rank=0 if end == last else 2)
-    yield from (_Edit(tokens[end].end, f"{arguments})") for _, end, arguments in calls)
+    yield from (Edit(tokens[first].start, f"__shell.{name}(") for name, _, _ in reversed(calls))
+    yield from (Edit(tokens[end].end, f"{arguments})") for _, end, arguments in calls)
 
 
 def _searched_key(tokens: list[Token], first: int) -> str:
@@ -154,7 +154,7 @@ def _is_tested(tokens: list[Token], first: int, last: int, *, is_condition: bool
     return before == "!" or after in ("&&", "||", "??", "?") or (is_condition and not after)
 
 
-def _type_test(tokens: list[Token], at: int) -> Iterator[_Edit]:
+def _type_test(tokens: list[Token], at: int) -> Iterator[Edit]:
     first = at + 2 if tokens[at + 1].text == "new" else at + 1
     operand, last = tokens[first], chain_end(tokens, first)
     if not operand.ends_operand or operand.text in ("async", "class", "function"):
@@ -162,8 +162,8 @@ def _type_test(tokens: list[Token], at: int) -> Iterator[_Edit]:
     # A brace follows if `typeof` is the name of a method.
     if tokens[last + 1].text not in ("{", "++", "--") and not _suspends(tokens[at : last + 1]):
         name = _variable(operand) if last == at + 1 else ""
-        yield _Edit(tokens[at].start, "__shell.typeOf(() => ")
-        yield _Edit(tokens[last].end, f", () => {name})" if name else ")")
+        yield Edit(tokens[at].start, "__shell.typeOf(() => ")
+        yield Edit(tokens[last].end, f", () => {name})" if name else ")")
 
 
 def _variable(token: Token) -> str:
@@ -180,21 +180,21 @@ def _suspends(tokens: list[Token]) -> bool:
 # -- async functions -------------------------------------------------------------------------------
 
 
-def _async_function(tokens: list[Token], at: int) -> Iterator[_Edit]:
+def _async_function(tokens: list[Token], at: int) -> Iterator[Edit]:
     keyword, first, second = tokens[at : at + 3]
     if second.text == "=>" and first.ends_operand:
         names = _forwarded(first.children if first.text == "(" else [first])
-        yield _Edit(keyword.start, f"({names}) => {_TASK}")
-        yield _Edit(arrow_end(tokens, at + 3), f", [{names}])}}")
+        yield Edit(keyword.start, f"({names}) => {_TASK}")
+        yield Edit(arrow_end(tokens, at + 3), f", [{names}])}}")
         return
     at += 3 if first.text == "function" and NAME.match(second.text) else 2
     parameters, body = tokens[at : at + 2]
     if parameters.text == "(" and body.text == "{":  # a generator has an asterisk
         names = _forwarded(parameters.children)
-        yield _Edit(keyword.start, "", keyword.text)
-        yield _Edit(parameters.start, f"({names}) {_TASK}async ")
-        yield _Edit(parameters.end, " =>")
-        yield _Edit(body.end, f", [{names}])}}")
+        yield Edit(keyword.start, "", keyword.text)
+        yield Edit(parameters.start, f"({names}) {_TASK}async ")
+        yield Edit(parameters.end, " =>")
+        yield Edit(body.end, f", [{names}])}}")
 
 
 def _forwarded(parameters: list[Token]) -> str:

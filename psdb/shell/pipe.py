@@ -19,9 +19,6 @@ from psdb.shell.script import Decoder, Program, UnfinishedError, translate
 
 if sys.platform == "win32":
     import _winapi
-else:
-    import fcntl
-    import termios
 
 _NAME: Final = "stdin"
 _PAUSE_SECONDS: Final = 0.05
@@ -59,21 +56,15 @@ def _read_until_pause() -> tuple[bytes, bool]:
 
 
 def has_input() -> bool:
-    """Return whether unread text has arrived. The end of the input does not count."""
-    try:
-        if sys.platform == "win32":
-            return bool(_winapi.PeekNamedPipe(_winapi.GetStdHandle(_winapi.STD_INPUT_HANDLE))[0])
-        return any(fcntl.ioctl(sys.stdin, termios.FIONREAD, bytes(4)))
-    except OSError:  # the null device, or a closed pipe
-        return False
+    """Return whether text has arrived. It is consumed, because the script is then refused."""
+    return not _pauses(0) and bool(os.read(sys.stdin.fileno(), 1))
 
 
 def _pauses(seconds: float) -> bool:
     if sys.platform == "win32":  # `select` accepts only sockets there
         handle = _winapi.GetStdHandle(_winapi.STD_INPUT_HANDLE)
         try:
-            if not _winapi.PeekNamedPipe(handle)[0]:
-                time.sleep(seconds)
+            time.sleep(0 if _winapi.PeekNamedPipe(handle)[0] else seconds)
             return not _winapi.PeekNamedPipe(handle)[0]
         except OSError:  # a file, or a closed pipe
             return False

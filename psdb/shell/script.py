@@ -24,8 +24,7 @@ from typing import Final, NamedTuple
 from psdb.notation.parser import NotationError, Parser
 from psdb.shell import syntax
 from psdb.shell.commands import COMMANDS
-from psdb.shell.instrumentation import instrument
-from psdb.shell.sleeps import note_words
+from psdb.shell.instrumentation import instrument, note_words
 from psdb.shell.tokens import REGEX, SPACE, STRING, skip_space
 from psdb_base.text_files import detect_encoding, encoding_label
 

@@ -7,7 +7,7 @@ predate `?.` and class fields, or are compiled and could block an installation.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -33,9 +33,6 @@ _BEFORE_BLOCK: Final = ("(", "catch", "else", "finally")
 _COMPOUND: Final = ("{", "for", "if", "switch", "try", "while")
 
 
-type _Matcher = Callable[[str, int], re.Match[str] | None]
-
-
 def _data_pattern(depth: int) -> str:
     """Return a pattern for brackets that hold only literals and calls, and so need no edit."""
     word = r"(?!(?:async|await|Boolean|constructor|eval|if|in|typeof|while|yield)\b)[\w$]+"
@@ -44,8 +41,10 @@ def _data_pattern(depth: int) -> str:
     return rf"[(\[{{]{content}[)\]}}]"
 
 
-DATA: Final = re.compile(rf"(?!\(){_data_pattern(4)}")
+_DATA: Final = re.compile(rf"(?!\(){_data_pattern(4)}")
 """Tokenizing the documents of a seed script would take longer than inserting them."""
+_CODE: Final = re.compile(r"""sleep|\)\s*\{|\A\[\s*[\w$.]+\(|\A\{(?!\s*["'\w$.]+\s*:)""")
+"""What looks like data is a block, or may have a sleep or a final call."""
 
 
 @dataclass(slots=True)
@@ -69,9 +68,9 @@ END: Final = Token("", 0, 0, [], follows_newline=False, ends_operand=False)
 """The padding of a list of tokens, for the look-ahead and for negative indexes."""
 
 
-def token_trees(code: str, opaque: _Matcher) -> list[Token]:
-    """Return the outermost tokens. A pair of brackets that `opaque` matches gets no children."""
-    return _until_closed(code, 0, opaque)[0]
+def token_trees(code: str) -> list[Token]:
+    """Return the outermost tokens. A pair of brackets that holds only data gets no children."""
+    return _until_closed(code, 0)[0]
 
 
 def skip_space(text: str, position: int) -> int:
@@ -117,7 +116,7 @@ def statements(tokens: list[Token]) -> Iterator[list[Token]]:
             found = []
 
 
-def _until_closed(code: str, end: int, opaque: _Matcher) -> tuple[list[Token], int]:
+def _until_closed(code: str, end: int) -> tuple[list[Token], int]:
     """Return the tokens up to the next unmatched bracket, and the position after it."""
     tokens: list[Token] = []
     pattern, previous = _AFTER_OPERATOR, ""
@@ -126,8 +125,10 @@ def _until_closed(code: str, end: int, opaque: _Matcher) -> tuple[list[Token], i
         if text in (")", "]", "}"):
             return tokens, found.end()
         if text in ("(", "[", "{", "`"):
-            read, whole = _template if text == "`" else _until_closed, opaque(code, start)
-            children, end = ([], whole.end()) if whole else read(code, found.end(), opaque)
+            if (data := _DATA.match(code, start)) and not _CODE.search(data[0]):
+                children, end = list[Token](), data.end()
+            else:
+                children, end = (_template if text == "`" else _until_closed)(code, found.end())
             is_operand = previous not in ("for", "if", "while")
         else:
             children, end = [], found.end()
@@ -140,12 +141,10 @@ def _until_closed(code: str, end: int, opaque: _Matcher) -> tuple[list[Token], i
     return tokens, len(code)
 
 
-def _template(code: str, end: int, opaque: _Matcher) -> tuple[list[Token], int]:
+def _template(code: str, end: int) -> tuple[list[Token], int]:
     """Return a token for each `${…}` of a template, and the position after the template."""
     tokens = []
     while (text := _TEMPLATE_TEXT.match(code, end)) and text[0].endswith("{"):
-        children, end = _until_closed(code, text.end(), opaque)
-        tokens.append(
-            Token("{", text.end(), end, children, follows_newline=False, ends_operand=True)
-        )
+        children, end = _until_closed(code, text.end())
+        tokens += [Token("{", text.end(), end, children, follows_newline=False, ends_operand=True)]
     return tokens, text.end() if text else len(code)

@@ -10,6 +10,7 @@ const output = require("output");
 const promises = require("promises");
 const { bareNameScope, refusingHelp, searched, tested, testedOwner, typeOf } = require("refusals");
 const { noteRegExpReads } = require("regexps");
+const { toUtf8 } = require("text");
 require("async_functions");
 require("globals");
 require("locales");
@@ -57,9 +58,8 @@ const MODULE_LINES = 1000;
 let nextLine = MODULE_LINES;
 let running;
 
-// Return whether a script, and not a module, is `depth` calls above the caller of this function.
-exports.isScriptCaller = (depth = 1) =>
-  parseInt(new Error().stack.split("<input>:")[2 + depth]) > MODULE_LINES;
+// Return whether a script, and not a module, has called the caller of this function.
+exports.isScriptCaller = () => parseInt(new Error().stack.split("<input>:")[3]) > MODULE_LINES;
 
 // mongosh awaits the last result of a file, and that of each line of a pipe or a terminal.
 const isAwaited = () => !running.steps || (running.showsEach && !running.sharesLine);
@@ -71,10 +71,10 @@ function evaluate(program, display, showsEach, lastState) {
   const outer = running;
   const { __dirname, __filename } = globalThis;
   running = { name, display, showsEach, firstLine, offset: nextLine, line: firstLine, path };
-  Object.assign(running, { steps, lastState });
+  Object.assign(running, { steps, lastState, lines: code.split("\n"), uses: {} });
   programs.push(running);
   noteRegExpReads(code);
-  nextLine += code.split("\n").length;
+  nextLine += running.lines.length;
   if (path) Object.assign(globalThis, { __dirname: path[0], __filename: path[1] });
   try {
     // The inner `eval` is direct, and its declarations are still global. The constant spares
@@ -105,13 +105,12 @@ Object.defineProperty(globalThis, "__shell", {
     has: (name) => Object.hasOwn(globalThis, name),
     constructorOf: (value) => (value === Promise ? promises.Promise : value),
     defers: promises.defers,
-    final: promises.final,
-    identity: (value) => value,
     instrumented: (code) => (typeof code === "string" ? host.call("instrument", { code }) : code),
+    none: [],
     scope: bareNameScope(),
     searched,
     slept: promises.slept,
-    task: (callee, parts) => promises.runTask(() => callee(...parts)),
+    task: (callee, parts) => promises.runTask(2, callee, parts),
     tested,
     testedOwner,
     typeOf,
@@ -151,19 +150,26 @@ Object.defineProperty(globalThis, "__shell", {
   },
 });
 
-function locate(error) {
-  for (const [, line] of String(error?.stack).matchAll(/<input>:(\d+)/g)) {
-    const program = programs.findLast(({ offset }) => offset < line);
-    if (program) return { name: program.name, line: line - program.offset + program.firstLine - 1 };
-  }
-  return { name: running.name, line: running.line };
-}
+// Return the calls on the stack of an error, or else above this one, innermost first.
+exports.calls = (error) =>
+  String((error ?? new Error()).stack)
+    .matchAll(/at (.*) \((?:native|<input>:(\d+):?(\d*))/g)
+    .drop(error ? 0 : 1)
+    .map(([, name, number, column]) => {
+      const program = programs.findLast(({ offset }) => offset < number);
+      const line = number - program?.offset - 1;
+      const use = program && (program.uses[[line, column]] ??= useAt(program.lines[line], column));
+      return { name, isNative: !number, program, line, use };
+    });
 
-// Return the name of the script's function that is running, if it has one.
-exports.innermostFunction = () =>
-  [...new Error().stack.matchAll(/at (.*) \(<input>:(\d+)/g)]
-    .find(([, , line]) => line > MODULE_LINES)?.[1]
-    .match(/^[^<].*/)?.[0];
+// QuickJS counts a column in bytes.
+const useAt = (line = "", at) => /^[\w.]*\/\*use (\d+)|/.exec(toUtf8(line).slice(at))[1] ?? "";
+
+function locate(error) {
+  const { program, line } = exports.calls(Object(error)).find((call) => call.program) ?? {};
+  const { name, firstLine } = program ?? running;
+  return { name, line: program ? firstLine + line : running.line };
+}
 
 function describe(error) {
   if (!(error instanceof Error)) return `Uncaught ${toText(error)}`;
@@ -178,8 +184,6 @@ function describe(error) {
 // End the script: the host refuses all later calls.
 exports.fail = (error) =>
   host.exchange({ failure: { ...locate(error), message: describe(error) } });
-
-const completions = (receiver) => require("completion").completions(receiver);
 
 function run({ program, display, showsEach }) {
   try {
@@ -197,6 +201,6 @@ function run({ program, display, showsEach }) {
 }
 
 for (let result = null; ;) {
-  const request = host.exchange({ result });
-  result = request.receiver === undefined ? run(request) : completions(request.receiver);
+  const { receiver, ...request } = host.exchange({ result });
+  result = receiver === undefined ? run(request) : require("completion").completions(receiver);
 }

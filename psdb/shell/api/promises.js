@@ -22,20 +22,17 @@ const { refusal } = require("refusals");
 
 // The state of a caller after its call: it continues, waits for the result, or ends without it.
 const [BUSY, WAITS, ENDS] = [0, 1, 2];
-const NUMBER = /\/\*#(-?\d+)\*\//;
 const { then, finally: thenFinally } = Promise.prototype;
-const { apply, bind, call, toString } = Function.prototype; // `async_functions.js` replaces two
 const timers = new Set();
 const rejections = [];
 const [handled, pending, iterated] = [new WeakSet(), new WeakSet(), new WeakSet()];
 const awaited = new Set(); // the pending promises whose result something waits for
-const numbers = new WeakMap();
 let promiseCount = 0;
 let sleepResult;
 
 // What is on the stack, outermost first. A frame that waits has the time at which it is `due` to
-// continue. A task has its `firstPromise` and `firstRejection`. A statement, or a call of `callee`,
-// has the `state` of its caller. A job has no caller, and hides the state of the frames below it.
+// continue. A task has its `firstPromise` and `firstRejection`. A statement, a job, a task and a
+// callback have the `state` of their caller.
 const frames = [{ firstPromise: 0, firstRejection: 0 }, { state: BUSY }];
 const innermost = (property) => frames.findLast((frame) => property in frame);
 
@@ -63,70 +60,42 @@ function watch(value) {
   return value;
 }
 
-function within(frame, work) {
+function within(frame, work, ...parts) {
   frames.push(frame);
   try {
-    return work();
+    return work(...parts);
   } finally {
     frames.pop();
   }
 }
 
-const runJob = (job = native.runJob) => within({ isJob: true, state: BUSY }, job);
-const calling = (state, callee, ...parts) => within({ state, callee }, () => callee(...parts));
-const startsTask = (callee) =>
-  callee?.[Symbol.toStringTag] === "AsyncFunction" ||
-  [exports.Promise, asyncGenerator.next].includes(callee);
+const runJob = (job = native.runJob) => within({ isJob: true, state: ENDS }, job);
+const calling = (state, callee, ...parts) => within({ state }, callee, ...parts);
 const stateOfJob = () => (awaited.size ? WAITS : ENDS);
 
-// Return the number that `sleeps.py` has given to a function, or NaN.
-function numberOf(callee) {
-  if (!numbers.has(callee)) numbers.set(callee, +NUMBER.exec(toString.call(callee))?.[1]);
-  return numbers.get(callee);
+// Return the state of the innermost of these calls. It follows from the `use` that `sleeps.py` has
+// found for that call, and from the state of the next one.
+function stateOf(calls) {
+  const { name, isNative, program, use } = calls.next().value ?? {};
+  const { isJob, state } = innermost("state");
+  if (use) return +use[name === "<eval>" ? state : stateOf(calls)];
+  if (isNative && ["apply", "call"].includes(name)) return stateOf(calls);
+  return program || name !== "within" ? BUSY : isJob ? stateOfJob() : state;
 }
-
-// Return the state of whatever has called the function with this number, which is running.
-function stateOf(number) {
-  if (number === null) return WAITS;
-  const { callee, state } = innermost("state");
-  // An async function that was not announced has been resumed, or its task's frame is due.
-  if (number !== (callee ? numberOf(callee) : 0)) return number < 0 ? stateOfJob() : BUSY;
-  // The shell makes each announced call itself. One from a script is recursive, and not final.
-  return number > 0 && state !== BUSY && require("main").isScriptCaller(3) ? BUSY : state;
-}
-
-// Return the callee of a final call, such that calling it announces its caller's state.
-exports.final = (caller, needs, limit, owner, member) => {
-  const [self, method] = member ? [owner, member(owner)] : [undefined, owner];
-  const callee = method === call || method === apply ? self : method;
-  if (typeof callee !== "function") return method;
-  if (!numberOf(callee) && !startsTask(callee) && callee !== globalThis.load) {
-    return member ? bind.call(method, self) : method;
-  }
-  const own = stateOf(caller);
-  const state = Math.min(own >= needs ? own : BUSY, limit);
-  return function (...parts) {
-    const work = () => (new.target ? new method(...parts) : Reflect.apply(method, self, parts));
-    return within({ state, callee }, work);
-  };
-};
 
 exports.beginStatement = (state) => frames.splice(-1, 1, { state });
-exports.runLoaded = (run) => {
-  const { callee, state } = innermost("state");
-  return within({ state: BUSY }, () => run(callee === globalThis.load ? state : WAITS));
-};
+exports.runLoaded = (run) =>
+  calling(BUSY, run, Math.max(WAITS, stateOf(require("main").calls().drop(2))));
 
 // Call an async function or a promise's executor. In mongosh, its caller continues as soon as it
 // waits, and may then attach handlers to earlier promises, as in `Promise.allSettled([a(), b()])`.
 // Until the call returns, only the promises that are created meanwhile can count as unhandled.
-function runTask(task, frame = {}) {
-  const call = innermost("state");
-  const isDirect = !call.hasTask && startsTask(call.callee);
-  call.hasTask ||= isDirect;
-  frame.due ??= isDirect && call.state !== BUSY ? Infinity : -Infinity;
+// `depth` counts the functions between this one and that caller.
+function runTask(depth, task, parts, frame = {}) {
+  frame.state = stateOf(require("main").calls().drop(depth + 1));
+  frame.due ??= frame.state === BUSY ? -Infinity : Infinity;
   Object.assign(frame, { firstPromise: promiseCount, firstRejection: rejections.length });
-  return watch(within(frame, task));
+  return watch(within(frame, task, ...parts));
 }
 
 const asJob = (callback) =>
@@ -147,7 +116,7 @@ const asyncGenerator = Object.getPrototypeOf(async function* () {}).prototype;
 for (const name of ["next", "return", "throw"]) {
   const resume = asyncGenerator[name];
   asyncGenerator[name] = function (value) {
-    return runTask(() => resume.call(this, value), iterated.has(this) ? { due: Infinity } : {});
+    return runTask(1, resume.bind(this), [value], iterated.has(this) ? { due: Infinity } : {});
   };
 }
 asyncGenerator[Symbol.asyncIterator] = function () {
@@ -162,7 +131,7 @@ exports.Promise = new Proxy(Promise, {
     const ending = (end) => (value) => ((frame.due = -Infinity), end(value));
     const run = (...ends) => calling(ENDS, executor, ...ends.map(ending));
     const parts = [typeof executor === "function" ? run : executor];
-    return runTask(() => Reflect.construct(target, parts, newTarget), frame);
+    return runTask(1, Reflect.construct, [target, parts, newTarget], frame);
   },
 });
 
@@ -234,7 +203,8 @@ function block(frame, overlap) {
 }
 
 function overlappingSleep() {
-  const name = require("main").innermostFunction() ?? "the function that calls it";
+  const known = require("main").calls().find(({ program }) => program)?.name;
+  const name = /^[^<]/.test(known ?? "") ? known : "the function that calls it";
   return refusal(`this sleep would delay other work; make ${name} async, and await its call`);
 }
 
@@ -249,10 +219,11 @@ exports.sleep = (milliseconds) => {
 // Call what an async function names `sleep`, and return whether it must await `slept()`.
 exports.defers = (callee) => (...parts) => {
   const isOwn = callee === exports.sleep;
-  sleepResult = isOwn ? new Promise((go) => exports.setTimeout(go, parts[0])) : callee(...parts);
+  const wait = (go) => exports.setTimeout(go, parts[0], true);
+  sleepResult = isOwn ? new Promise(wait) : callee(...parts);
   return isOwn;
 };
-exports.slept = () => sleepResult;
+exports.slept = (hasWaited) => (hasWaited ? undefined : sleepResult);
 
 const overlappingWait = () =>
   refusal("waiting here for a promise would delay other work; await it in an async function");

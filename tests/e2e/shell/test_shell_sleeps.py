@@ -155,6 +155,13 @@ def test_a_drop_does_not_overtake_a_copy(virtual, text, is_piped):
             ),
             "inner",
         ),
+        (
+            (
+                "const f = async () => { inner(9); DROP }, get = async () => f;\n"
+                "(async () => { (await get())(); COPY })()"
+            ),
+            "inner",
+        ),
         ("new Promise(go => { go(); sleep(9); DROP }).then(() => COPY)", "the function that"),
     ],
 )
