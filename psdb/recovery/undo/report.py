@@ -1,4 +1,4 @@
-"""What an undo tells its user: the counts, some examples, and the documents that cannot return."""
+"""The output of an undo: the counts, some examples, and the documents that cannot return."""
 
 from __future__ import annotations
 

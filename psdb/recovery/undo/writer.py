@@ -73,7 +73,7 @@ class Writer:
     """Reverses changes in the collections that `targets` gives for their present names.
 
     Args:
-        mark: Tells the journal what the writes reverse.
+        mark: Identifies in the journal what the writes reverse.
         ignored: The fields that are neither compared nor changed.
     """
 
