@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from pymongo import MongoClient
 
@@ -21,6 +21,9 @@ from psdb.recovery.undo.reversal import Reversal
 from psdb.recovery.undo.selection import REBUILDING
 from psdb.recovery.undo.writer import Writer, batches
 from psdb.terminal.progress import Progress
+
+_SERVER_VERSION_MIN: Final = (0, 11)
+"""The first version that implements `psdb_base.undo_marks`."""
 
 
 class Plan:
@@ -38,6 +41,7 @@ class Plan:
         losses: Losses,
         ignored: Collection[paths.Path],
     ) -> None:
+        _check_version(client)
         self._client, self._mistake, self._losses = client, mistake, losses
         # An empty collection in their place would only take the name from an undo with a backup.
         self._lost = [one for one in losses.dropped if one.is_lost]
@@ -131,6 +135,17 @@ class Plan:
             if losses.has_continued():
                 report.fail("The command was still running. Repeat the undo when it has ended.")
         return report
+
+
+def _check_version(client: MongoClient[Any]) -> None:
+    """Refuse an older server. A router represents its shards, since routers are upgraded last."""
+    # Without the required login the reply may omit the version, and the next request fails.
+    version = client.admin.command("buildInfo").get("psdb", {}).get("version")
+    if version and tuple(map(int, version.split(".")[:2])) < _SERVER_VERSION_MIN:
+        raise ValueError(
+            f"the server runs PSDB {version}, which cannot check or mark the writes of an undo, so "
+            "nothing was changed; upgrade it, and repeat the command"
+        )
 
 
 def _unreversed_renames(mistake: Mistake) -> list[str]:

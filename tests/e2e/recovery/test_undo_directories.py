@@ -7,6 +7,7 @@ import subprocess
 import sys
 
 import pytest
+from pymongo import MongoClient
 
 import psdb
 from psdb.directory import server_file
@@ -17,8 +18,10 @@ from support.backup_kit import psdb as tool
 from support.certificates import Authority
 from support.manual_cluster import ByHand
 from support.recovery_kit import insert, snapshot
+from support.releases import RELEASES, checkout_of
+from support.servers import Server
 from support.slices import long
-from support.undo_kit import deployed, spread, stored
+from support.undo_kit import Deployment, deployed, spread, stored
 from support.waiting import wait_until
 
 
@@ -234,6 +237,21 @@ def test_a_server_may_trim_its_journal_meanwhile(tmp_path, monkeypatch, command)
             with deployed(new, "standalone") as restored:
                 assert len(stored(restored.client.shop.o)) == 5
         assert not first.exists()
+
+
+@pytest.mark.long
+def test_a_server_without_marks_is_refused_until_its_upgrade(tmp_path):
+    site = Deployment(tmp_path / "data")
+    server = Server.up(site.path)
+    server.wrapper = checkout_of(RELEASES["0.10.0"], tmp_path)
+    with server, MongoClient(server.uri) as client:
+        lose(client.shop)
+        name = site.last(client.shop)
+        site.undone_but("the server runs PSDB 0.10.0", name, f"--uri={server.uri}")
+        assert stored(client.shop.o) == []
+    with deployed(site.path, "one process") as site:
+        site.undone(name)
+        assert len(stored(site.client.shop.o)) == 5
 
 
 @pytest.mark.long

@@ -10,7 +10,6 @@ from pymongo.errors import NotPrimaryError
 
 from psdb.recovery.undo import procedure as command
 from psdb.recovery.undo import writer
-from psdb_base import undo_marks
 from support.backup_kit import psdb as tool
 from support.slices import long
 from support.undo_kit import deployed, moment, move_primary, spread, stored
@@ -303,20 +302,6 @@ def test_a_bucket_returns_under_names_that_gridfs_can_open(site, db):
     gridfs.GridFS(db).put(b"new")
     site.undone_but("fs_restored.files", name)
     assert gridfs.GridFS(db, "fs_restored").get(old).read() == b"old"
-
-
-@pytest.mark.long
-def test_a_server_that_knows_neither_marks_nor_digests(site, db, monkeypatch):
-    for name in ("COMMENT_FIELD", "EXPECTED_FIELD"):
-        monkeypatch.setattr(undo_marks, name, "unknown")
-    db.o.insert_many({"_id": n, "gone": 1, "v": 0} for n in range(2))
-    before = stored(db.o)
-    db.o.update_many({}, {"$inc": {"v": 1}, "$unset": {"gone": 1}})
-    site.undone(name := site.last(db))
-    assert stored(db.o) == before
-    db.o.update_one({"_id": 1}, {"$inc": {"v": 1}, "$unset": {"gone": 1}})
-    site.undone_but("2 documents left alone", name)
-    assert [one["v"] for one in db.o.find()] == [0, 1]
 
 
 @pytest.mark.long
