@@ -40,6 +40,7 @@ class Reversal(NamedTuple):
         is_exact: `target` is a version that the document has had.
         obstacle: Why the document is left alone, although it is not as before.
         conflicts: The fields that are the obstacle.
+        has_other_fields: If those were ignored, they would stay, and others would be reverted.
     """
 
     change: Change
@@ -48,13 +49,14 @@ class Reversal(NamedTuple):
     is_exact: bool = True
     obstacle: str = ""
     conflicts: Sequence[Path] = ()
+    has_other_fields: bool = False
 
     @property
     def writes(self) -> bool:
         return self.target != self.present
 
-    def refused(self, obstacle: str, conflicts: Sequence[Path] = ()) -> Reversal:
-        return Reversal(self.change, self.present, self.present, True, obstacle, conflicts)
+    def refused(self, obstacle: str) -> Reversal:
+        return Reversal(self.change, self.present, self.present, obstacle=obstacle)
 
 
 class _Edit(NamedTuple):
@@ -95,8 +97,14 @@ def reverse(change: Change, candidates: Sequence[bytes], ignored: Collection[Pat
     if ROOT in conflicts:
         return unchanged.refused(_existence_obstacle(selected, present))
     if conflicts:
-        outermost = (one for one in conflicts if conflicts.isdisjoint(paths.prefixes(one[:-1])))
-        return unchanged.refused(CHANGED, sorted(outermost))
+        outermost = [one for one in conflicts if conflicts.isdisjoint(paths.prefixes(one[:-1]))]
+        parents = {parent for one in outermost for parent in paths.prefixes(one)}
+        has_others = any(not (one in parents or _is_within(one, outermost)) for one in selected)
+        return unchanged._replace(
+            obstacle=CHANGED,
+            conflicts=sorted(outermost),
+            has_other_fields=has_others and change.before is not None,
+        )
     values: dict[Path, bytes] = {}
     for path, stack in stacks.items():
         if (own := [one for one in stack if one.is_selected]) and own[0].old != own[-1].new:

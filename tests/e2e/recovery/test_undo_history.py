@@ -100,6 +100,18 @@ def test_the_preview_names_the_field_to_ignore(site, db):
 
 
 @pytest.mark.long
+def test_the_preview_suggests_no_flag_that_would_keep_the_mistake_or_lose_a_write(site, db):
+    db.o.insert_many({"_id": n, "billing": {"plan": "basic"}} for n in range(2))
+    selection = f"--since={moment()}", f"--namespace={db.name}"
+    db.o.update_many({}, {"$set": {"billing.plan": "gold"}})
+    db.o.insert_one({"_id": 2, "v": 0})
+    until = f"--until={moment()}"
+    db.o.update_one({"_id": 1}, {"$set": {"billing.plan": "trial"}})
+    db.o.update_one({"_id": 2}, {"$set": {"paid": True}})
+    assert "--ignoreField" not in site.undone_but("2 documents left alone", *selection, until)
+
+
+@pytest.mark.long
 def test_an_ignored_field_stays_in_its_object_or_array(site, db):
     db.o.insert_many([{"_id": 0}, {"_id": 1, "meta": 5}, {"_id": 2, "meta": [{"at": 0}]}])
     values = {"by": 1, "at": 1}, {"at": 1}, [{"at": 1}]
