@@ -7,7 +7,9 @@ from collections.abc import Sequence
 
 from psdb.recovery.catalog_log import CATALOG_CHANGES, END_OF_TIME, outermost
 from psdb.recovery.journal_listing import Command, MemberLog, Operation, command_name
+from psdb.recovery.times import cluster_text
 from psdb.recovery.undo.entries import Entry, RawEffect
+from psdb.recovery.undo.external_stays import NEVER, Stay, external_stays
 from psdb.recovery.undo.lineage import (
     CATALOG_EFFECT,
     CatalogEffect,
@@ -70,6 +72,9 @@ class Mistake:
             self._read(log)
         self.lineage = Lineage(self._catalog, self._coordinated)
         self._resolve_runs()
+        for log in (one for one in logs if one.source.is_config_server):
+            for stay in filter(self._overlaps, external_stays(log.lines())):
+                raise ValueError(_external_refusal(stay))
         self.drops = {uuid: some for uuid, some in self.drops.items() if _is_user_data(some)}
         if self.operation and not (self.written or self.drops or self.dropped_indexes):
             raise CommandError(
@@ -121,6 +126,17 @@ class Mistake:
             if chosen.has_namespace(one.effect.ns)
             or (one.is_rename and chosen.has_namespace(one.new_name))
         ]
+
+    def _overlaps(self, stay: Stay) -> bool:
+        """Return whether it selects writes to a database while that was on an external shard."""
+        names = set(self.written.values())
+        if isinstance(chosen := self.selection, TimeRange):
+            known = (stay.db, *(one.effect.ns for one in self.lineage.effects))
+            names.update(filter(chosen.has_namespace, known))
+            meets = chosen.since.excludes(*stay.ended) and not chosen.until.excludes(*stay.began)
+        else:
+            meets = stay.began[0] <= self.start <= stay.ended[0]
+        return meets and any(ns.partition(".")[0] == stay.db for ns in names)
 
     def _may_select(self, line: bytes) -> bool:
         if self.operation is not None:
@@ -224,6 +240,14 @@ def _check_writable(effect: RawEffect) -> None:
         raise CommandError(f"writes to the time series {effect.ns} cannot be undone")
     if name.startswith("system.") or db in ("config", "local"):
         raise CommandError(f"writes to the system collection {effect.ns} cannot be undone")
+
+
+def _external_refusal(stay: Stay) -> str:
+    until = "" if stay.ended == NEVER else f" until {cluster_text(stay.ended[0])}"
+    return (
+        f"the database {stay.db} was on an external shard{until}, and no journal has the writes of "
+        "that period; select only writes outside it"
+    )
 
 
 def _is_user_data(drops: list[CatalogEffect]) -> bool:

@@ -21,7 +21,7 @@ from support.recovery_kit import insert, snapshot
 from support.releases import RELEASES, checkout_of
 from support.servers import Server
 from support.slices import long
-from support.undo_kit import Deployment, deployed, spread, stored
+from support.undo_kit import Deployment, deployed, moment, spread, stored
 from support.waiting import wait_until
 
 
@@ -237,6 +237,32 @@ def test_a_server_may_trim_its_journal_meanwhile(tmp_path, monkeypatch, command)
             with deployed(new, "standalone") as restored:
                 assert len(stored(restored.client.shop.o)) == 5
         assert not first.exists()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("topology", ["one process", "two shards"])
+@pytest.mark.parametrize("is_adopted", [False, True])
+def test_a_period_on_an_external_shard_is_refused(tmp_path, topology, is_adopted):
+    far = Server(["shardsvr", "--dbpath", str(tmp_path / "far")], tmp_path / "far")
+    with far, MongoClient(far.uri) as direct, deployed(tmp_path / "data", topology) as site:
+        db, admin, since = site.client.shop, site.client.admin, f"--since={moment()}"
+        (direct if is_adopted else site.client).shop.o.insert_many({"_id": n} for n in range(3))
+        admin.command("addShard", f"127.0.0.1:{far.port}", name="far", foreign=True)
+        admin.command("movePrimary", "shop", to="far")
+        during = f"--since={moment()}"
+        db.o.delete_one({"_id": 0})
+        site.client.other.o.insert_one({})
+        both = "--namespace=shop.o", "--namespace=other"
+        site.undone_but("shop.o;" if is_adopted else "shop was on an external", during, *both)
+        admin.command("movePrimary", "shop", to="shard0")
+        after = f"--since={moment()}"
+        db.o.delete_one({"_id": 1})
+        for start in (since, during):
+            site.undone_but("shop was on an external shard until", start, *both)
+        assert db.o.distinct("_id") == [2]
+        site.undone(after, *both)
+        site.undone(since, "--namespace=other")
+        assert (sorted(db.o.distinct("_id")), stored(site.client.other.o)) == ([1, 2], [])
 
 
 @pytest.mark.long
