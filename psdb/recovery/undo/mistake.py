@@ -116,6 +116,22 @@ class Mistake:
                 found.setdefault(self.lineage.present_name(one.new_name, one.at + 1), one)
         return found
 
+    def redefinitions_in_range(self) -> dict[tuple[str, str], CatalogEffect]:
+        """Return the first such change of each index, and of the options, of older collections.
+
+        A key is the present name of the collection, and that of the index or an empty string.
+        """
+        found: dict[tuple[str, str], CatalogEffect] = {}
+        created: set[bytes] = set()
+        for one in self._catalog_changes_in_range():
+            uuid, change = one.effect.uuid, one.change
+            if one.verb == "create":
+                created.add(uuid)
+            elif uuid not in created and ("spec" in change or "before" in change):
+                index = change["spec"]["name"] if "spec" in change else ""
+                found.setdefault((self.lineage.collection(uuid, one.effect.ns, one.at), index), one)
+        return found
+
     def _catalog_changes_in_range(self) -> list[CatalogEffect]:
         if not isinstance(chosen := self.selection, TimeRange) or chosen.kinds:
             return []

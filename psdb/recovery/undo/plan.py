@@ -11,7 +11,7 @@ from pymongo import MongoClient
 
 from psdb.recovery.times import cluster_text
 from psdb.recovery.undo import paths, targets
-from psdb.recovery.undo.definitions import Completion
+from psdb.recovery.undo.definitions import Completion, is_redefined
 from psdb.recovery.undo.lineage import CatalogEffect, is_staging, is_temporary
 from psdb.recovery.undo.losses import Losses
 from psdb.recovery.undo.mistake import Mistake
@@ -64,7 +64,7 @@ class Plan:
             for one in mistake.drops_in_range()
             if not self._has_returned(one)
         ]
-        self._unreversed += _unreversed_renames(mistake)
+        self._unreversed += _unreversed_renames(mistake) + self._unreversed_definitions()
         self.total = 0
         self.lacks_history = losses.is_partial or bool(losses.unknown)
         self.lacks_history |= any(one.options is None for one in losses.dropped)
@@ -83,6 +83,18 @@ class Plan:
         return present is not None and (
             drop.verb == "drop" or drop.change["index"] in present.indexes
         )
+
+    def _unreversed_definitions(self) -> list[str]:
+        found = []
+        for (ns, index), one in self._mistake.redefinitions_in_range().items():
+            present = None if is_staging(ns) else targets.look_up(self._client, ns)
+            if present is not None and is_redefined(present, index, one):
+                part = f"the index {index}" if index else "the options"
+                found.append(
+                    f"the {one.verb} at {cluster_text(one.at)} has changed {part} of {ns}, which a "
+                    "range does not reverse"
+                )
+        return found
 
     @property
     def shortfalls(self) -> list[str]:
