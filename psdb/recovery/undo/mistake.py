@@ -19,8 +19,8 @@ from psdb.recovery.undo.lineage import (
     is_staging,
     is_temporary,
 )
-from psdb.recovery.undo.selection import OneCommand, Selection, TimeRange, digest_of
 from psdb.terminal.errors import CommandError
+from psdb.recovery.undo.selection import OneCommand, Selection, TimeRange, Write, digest_of
 from psdb_base.collection_definitions import is_copied
 from psdb_server.arguments.namespaces import OUT_PREFIX, RENAME_SUFFIX
 from psdb_store.log import commands
@@ -37,7 +37,7 @@ class Mistake:
         operation: The command, unless a range of time is selected.
         written: The former names of the collections whose documents it changed.
         identities: The sort keys of the `_id` of those documents, by collection.
-        records: Their record ids.
+        records: The same keys, by record id.
         transactions: The commit times of its transactions, by their digests.
         prepared: Those of them that may span shards.
         drops: The command's drops on each shard, by the UUID of the collection.
@@ -55,7 +55,7 @@ class Mistake:
         )
         self.written: dict[str, str] = {}
         self.identities: defaultdict[str, set[bytes]] = defaultdict(set)
-        self.records: defaultdict[Part, set[int]] = defaultdict(set)
+        self.records: defaultdict[Part, dict[int, bytes]] = defaultdict(dict)
         self.transactions: dict[str, int] = {}
         self.prepared: set[str] = set()
         self.drops: dict[bytes, list[CatalogEffect]] = {}
@@ -84,8 +84,10 @@ class Mistake:
 
     def selects(self, entry: Entry, position: int) -> bool:
         """Return whether an effect is one of the writes to reverse."""
-        is_write = not self._is_catalog_change and entry.is_write(entry.effects[position])
-        return is_write and self.selection.includes(entry.write(position))
+        return entry.is_write(entry.effects[position]) and self.includes(entry.write(position))
+
+    def includes(self, write: Write) -> bool:
+        return not self._is_catalog_change and self.selection.includes(write)
 
     def is_continued_by(self, log: MemberLog, line: bytes) -> bool:
         """Return whether a later entry belongs to it. A command can outlive its client."""
@@ -193,7 +195,7 @@ class Mistake:
                 if effect.ui not in runs:
                     _check_writable(effect)
                     runs[effect.ui] = _Run(entry, effect)
-                runs[effect.ui].add(effect)
+                runs[effect.ui].identities[effect.rid] = effect.identity
                 self.start = min(self.start, entry.written_at(position))
         if not runs:
             return
@@ -213,8 +215,8 @@ class Mistake:
             run = self._runs.pop()
             collection = self.lineage.collection(run.uuid, run.ns, run.at)
             self.written.setdefault(collection, run.ns)
-            self.identities[collection].update(run.identities)
-            self.records[self.lineage.part(run.log, run.uuid, run.index)].update(run.rids)
+            self.identities[collection].update(run.identities.values())
+            self.records[self.lineage.part(run.log, run.uuid, run.index)].update(run.identities)
 
     def _add_catalog_effect(self, one: CatalogEffect, *, is_own: bool) -> None:
         self._catalog.append(one)
@@ -237,17 +239,12 @@ class Mistake:
 class _Run:
     """The selected writes of one entry to one collection."""
 
-    __slots__ = ("at", "identities", "index", "log", "ns", "rids", "uuid")
+    __slots__ = ("at", "identities", "index", "log", "ns", "uuid")
 
     def __init__(self, entry: Entry, first: RawEffect) -> None:
         self.log, self.index, self.at = entry.log, entry.index, entry.span.first
         self.uuid, self.ns = bytes.fromhex(first.ui), first.ns
-        self.rids: list[int] = []
-        self.identities: list[bytes] = []
-
-    def add(self, effect: RawEffect) -> None:
-        self.rids.append(effect.rid)
-        self.identities.append(effect.identity)
+        self.identities: dict[int, bytes] = {}
 
 
 def _check_writable(effect: RawEffect) -> None:
