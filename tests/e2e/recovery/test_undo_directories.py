@@ -5,6 +5,8 @@ import shlex
 import shutil
 import subprocess
 import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 from pymongo import MongoClient
@@ -23,6 +25,8 @@ from support.servers import Server
 from support.slices import long
 from support.undo_kit import Deployment, deployed, moment, spread, stored
 from support.waiting import wait_until
+
+_NOBODY = 65534
 
 
 def lose(db, documents=5):
@@ -335,14 +339,23 @@ def test_a_command_that_began_before_the_journal_is_not_reported_as_undone(tmp_p
 
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux" or os.geteuid(), reason="it needs root on Linux")
-def test_root_without_capabilities_finds_the_server_of_another_user(tmp_path):
-    with deployed(tmp_path / "data", "standalone") as site:
-        lose(db := site.client.shop)
-        # `/proc` hides the sockets of a process that has more capabilities, as of another user's.
-        confined = ["setpriv", "--bounding-set=-sys_ptrace", sys.executable, "-m", "psdb"]
-        arguments = ["undo", site.last(db), f"--dbpath={site.path}", f"--out={tmp_path}", "--yes"]
-        subprocess.run([*confined, *arguments], check=True)
-        assert len(stored(db.o)) == 5
+@pytest.mark.parametrize("program", ["shardsvr", "up"])
+def test_root_without_capabilities_finds_the_server_of_another_user(program):
+    """As in the image, where `docker exec` runs as root but cannot see the server's sockets."""
+    with TemporaryDirectory() as directory:  # only root can enter `tmp_path`
+        shutil.chown(directory, _NOBODY)
+        site = Deployment(Path(directory, "data"))
+        server = Server([program, f"--dbpath={site.path}"], site.path)
+        server.wrapper = "setpriv", f"--reuid={_NOBODY}", f"--regid={_NOBODY}", "--clear-groups"
+        if subprocess.call([*server.wrapper, sys.executable, "-c", "import psdb"], cwd=directory):
+            pytest.skip("another user cannot read this installation")
+        with server, MongoClient(server.uri) as client:
+            lose(client.shop)
+            confined = ["setpriv", "--bounding-set=-sys_ptrace", sys.executable, "-m", "psdb"]
+            flags = f"--dbpath={site.path}", f"--out={site.out}", "--yes"
+            subprocess.run([*confined, "undo", site.last(client.shop), *flags], check=True)
+            assert len(stored(client.shop.o)) == 5
+        assert {path.stat().st_uid for path in site.path.rglob("*")} == {_NOBODY}
 
 
 @pytest.mark.long

@@ -2,6 +2,7 @@
 
 import re
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 
 import gridfs
 import pytest
@@ -10,6 +11,7 @@ from pymongo.errors import NotPrimaryError
 
 from psdb.recovery.undo import procedure as command
 from psdb.recovery.undo import writer
+from psdb.terminal import progress
 from support.backup_kit import psdb as tool
 from support.slices import long
 from support.undo_kit import deployed, moment, move_primary, spread, stored
@@ -331,6 +333,24 @@ def test_nothing_changes_unless_the_report_can_be_written(site, db, tmp_path):
     (tmp_path / "file").touch()
     site.undone_but("give a writable --out", site.last(db), f"--out={tmp_path / 'file' / 'out'}")
     assert stored(db.o) == []
+
+
+def test_the_first_estimate_follows_from_a_whole_batch(site, db, monkeypatch):
+    db.o.insert_many({"_id": n} for n in range(30))
+    db.o.delete_many({})
+    seconds, write, batches = [0], writer.write, writer.batches
+
+    def write_slowly(*arguments):
+        seconds[0] = 20  # only the first one, since the next overlaps with the report
+        return write(*arguments)
+
+    def in_three_batches(changes):
+        return (some[n : n + 10] for some in batches(changes) for n in range(0, 30, 10))
+
+    monkeypatch.setattr(progress, "time", SimpleNamespace(monotonic=lambda: seconds[0]))
+    monkeypatch.setattr(writer, "batches", in_three_batches)
+    monkeypatch.setattr(writer, "write", write_slowly)
+    assert re.findall(r"(\S+) left", site.undone(site.last(db))) == ["00:40"]
 
 
 def test_a_stepdown_asks_for_a_repetition(site, db, monkeypatch):
