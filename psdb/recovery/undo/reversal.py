@@ -134,8 +134,10 @@ def _stacks(
             for path, edits in _pop_reversed(stacks, step.mark, differences).items():
                 undone[path].append(_Undone(position, step, edits))
                 settled.add(path)
-            for path in differences.keys() - settled:
-                if _reinstate(stacks[path], undone[path], step.mark, differences[path][1]):
+            for path in undone.keys() - settled:
+                # Edits that cancel each other return without a change of the value.
+                value = differences[path][1] if path in differences else None
+                if _reinstate(stacks[path], undone[path], step.mark, value):
                     settled.add(path)
         for path, (old, new) in differences.items():
             if not _is_within(path, ignored):
@@ -190,11 +192,12 @@ def _pop_reversed(
     return popped
 
 
-def _reinstate(stack: list[_Edit], undone: list[_Undone], mark: str, value: bytes) -> bool:
+def _reinstate(stack: list[_Edit], undone: list[_Undone], mark: str, value: bytes | None) -> bool:
     """Return whether an undo has reversed the latest undo of a path, and push its edits if so."""
     if not undone or (stack and stack[-1].position > undone[-1].position):
         return False
     _, step, edits = undone[-1]
+    value = edits[0].old if value is None else value
     if edits[-1].new != value or not parse_mark(mark).includes(step.write):
         return False
     stack += undone.pop().edits

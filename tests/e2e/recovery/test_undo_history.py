@@ -267,6 +267,19 @@ def test_a_mistake_can_be_undone_again_after_its_undo_was_undone(site, db):
 
 
 @pytest.mark.long
+def test_writes_that_cancel_conflict_again_after_their_undo_was_undone(site, db):
+    db.o.insert_one({"_id": 0, "v": 0})
+    db.o.update_many({}, {"$set": {"v": 1}})
+    name, since = site.last(db), moment()
+    for value in (2, 1):
+        db.o.update_one({}, {"$set": {"v": value, "paid": True}})
+    site.undone(f"--since={since}", f"--namespace={db.name}")
+    site.undone(site.last(db))
+    site.undone_but("1 document left alone (changed since)", name)
+    assert db.o.find_one() == {"_id": 0, "v": 1, "paid": True}
+
+
+@pytest.mark.long
 def test_a_later_write_is_followed_through_a_rebuilding_and_a_rename(site, db):
     other = site.new_database()
     for one in (db, other):
