@@ -286,6 +286,7 @@ class Scenario:
         code, said = self.site.undo(*mistake.arguments, *flags)
         model.record_undo(mistake, ignored)
         assert (model.documents, code) == (expected, has_conflict or bool(mistake.repair)), said
+        assert ("a range does not reverse" in said) == bool(mistake.repair), said
         for name in re.findall(r"--ignoreField=(\S+)", said):
             own = (one for some in model.events.values() for one in some if one.mistake is mistake)
             paths = {path for one in own for path in one.paths} - ignored
