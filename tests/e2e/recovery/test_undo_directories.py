@@ -342,7 +342,7 @@ def test_a_command_that_began_before_the_journal_is_not_reported_as_undone(tmp_p
 @pytest.mark.parametrize("program", ["shardsvr", "up"])
 def test_root_without_capabilities_finds_the_server_of_another_user(program):
     """As in the image, where `docker exec` runs as root but cannot see the server's sockets."""
-    with TemporaryDirectory() as directory:  # only root can enter `tmp_path`
+    with TemporaryDirectory(dir="/tmp") as directory:  # only root can enter the suite's own
         shutil.chown(directory, _NOBODY)
         site = Deployment(Path(directory, "data"))
         server = Server([program, f"--dbpath={site.path}"], site.path)
