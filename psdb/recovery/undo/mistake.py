@@ -19,8 +19,8 @@ from psdb.recovery.undo.lineage import (
     is_staging,
     is_temporary,
 )
-from psdb.terminal.errors import CommandError
 from psdb.recovery.undo.selection import OneCommand, Selection, TimeRange, Write, digest_of
+from psdb.terminal.errors import CommandError
 from psdb_base.collection_definitions import is_copied
 from psdb_server.arguments.namespaces import OUT_PREFIX, RENAME_SUFFIX
 from psdb_store.log import commands
@@ -74,7 +74,7 @@ class Mistake:
         self._resolve_runs()
         for log in (one for one in logs if one.source.is_config_server):
             for stay in filter(self._overlaps, external_stays(log.lines())):
-                raise ValueError(_external_refusal(stay))
+                raise CommandError(_external_refusal(stay))
         self.drops = {uuid: some for uuid, some in self.drops.items() if _is_user_data(some)}
         if self.operation and not (self.written or self.drops or self.dropped_indexes):
             raise CommandError(

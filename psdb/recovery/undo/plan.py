@@ -20,6 +20,7 @@ from psdb.recovery.undo.report import TITLE, Report, Tally, counted, say
 from psdb.recovery.undo.reversal import Reversal
 from psdb.recovery.undo.selection import REBUILDING
 from psdb.recovery.undo.writer import Writer, batches
+from psdb.terminal.errors import CommandError
 from psdb.terminal.progress import Progress
 
 _SERVER_VERSION_MIN: Final = (0, 11)
@@ -154,7 +155,7 @@ def _check_version(client: MongoClient[Any]) -> None:
     # Without the required login the reply may omit the version, and the next request fails.
     version = client.admin.command("buildInfo").get("psdb", {}).get("version")
     if version and tuple(map(int, version.split(".")[:2])) < _SERVER_VERSION_MIN:
-        raise ValueError(
+        raise CommandError(
             f"the server runs PSDB {version}, which cannot check or mark the writes of an undo, so "
             "nothing was changed; upgrade it, and repeat the command"
         )
