@@ -208,8 +208,8 @@ CASES = {
     "wideDocuments": Case("Insert 100,000 fields", lambda db: _insert(db, [WIDE])),
     # Rewrites
     "mergeEqualities": pipeline(
-        "`$or` of 50 equalities",
-        {"$match": {"$expr": {"$or": [{"$eq": ["$v", n]} for n in range(50)]}}},
+        "`$or` of 500 equalities",
+        {"$match": {"$expr": {"$or": [{"$eq": ["$v", n]} for n in range(500)]}}},
     ),
     "plainPatterns": pipeline(
         "Filter by a pattern", match(text0={"$regex": r"(e|a) \d+7$"}), COUNT
@@ -310,8 +310,8 @@ CASES = {
     ),
     "indexJoin": pipeline("Join ten documents by `_id`", TEN, join("large", "v", "_id")),
     "expandViews": pipeline(
-        "Join ten documents to a view by `let` and `$expr`",
-        TEN,
+        "Join 500 documents to a view by `let` and `$expr`",
+        {"$limit": 500},
         subquery("view", {"$match": {"$expr": {"$eq": ["$_id", "$$x"]}}}, x="$v"),
     ),
     "plannedSubqueries": pipeline(

@@ -710,7 +710,7 @@ class Server:
         connect in load-balanced mode.
         """
         listener = await self._network.listen(
-            host, port, self.accept_balanced if shared or balanced else self.accept, shared=shared
+            host, port, self._accept_balanced if shared or balanced else self._accept, shared=shared
         )
         self._listeners.append(listener)
         return listener.port
@@ -737,12 +737,11 @@ class Server:
 
     # -- connection bookkeeping ---------------------------------------------------------------
 
-    def accept(self) -> ServerConnection:
-        """Return the protocol for a new connection."""
+    def _accept(self) -> ServerConnection:
         return ServerConnection(self, self.next_connection_id())
 
-    def accept_balanced(self) -> ServerConnection:
-        connection = self.accept()
+    def _accept_balanced(self) -> ServerConnection:
+        connection = self._accept()
         connection.is_balanced = True
         return connection
 

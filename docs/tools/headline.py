@@ -8,17 +8,18 @@ from typing import Final
 
 import comparison
 from markup import join, table
-from performance import FEATURES, ROOT, latency_ratios, read
+from performance import FEATURES, ROOT, read
 
 _METHOD: Final = (
-    "Other projects wrote the work in the first five rows. A ratio is PSDB's figure over that of "
-    "MongoDB 7.0 on the same two cores, so a CPU time below 1 is faster. Each link gives the "
-    "method and the measured version."
+    "Other projects wrote this work. A ratio is PSDB's figure over that of MongoDB 7.0 on the same "
+    "two cores, so a CPU time below 1 is faster. Each link gives the method and the version."
 )
+_NAMED: Final = 4
+"""The verdict names this many of the best and of the worst ratios."""
 
 
 def figures() -> str:
-    rows = [_server_tests(), _driver_tests(), _clickbench(), _ycsb(), _tpcc(), _loads(), _latency()]
+    rows = [_server_tests(), _driver_tests(), _ycsb(), _tpcc()]
     return join([_METHOD, table(("Work", "Result"), rows), _verdict()])
 
 
@@ -49,15 +50,15 @@ def _mean_ratios() -> dict[str, float]:
 def _verdict() -> str:
     ranked = sorted((round(ratio, 1), work) for work, ratio in _mean_ratios().items())
 
-    def listed(*, is_faster: bool) -> str:
-        *rest, last = (f"{work} ({ratio})" for ratio, work in ranked if (ratio < 1) == is_faster)
+    def listed(rows: list[tuple[float, str]]) -> str:
+        *rest, last = (f"{work} ({ratio})" for ratio, work in rows)
         return f"{', '.join(rest)} and {last}"
 
+    slower = [row for row in reversed(ranked) if row[0] > 1]
     return (
-        "By the mean ratios of [Performance](docs/reference/performance.md), **PSDB is faster** "
-        f"for {listed(is_faster=True)}. **It is as fast or slower** for "
-        f"{listed(is_faster=False)}. Some operators cost "
-        "[several times their mean](docs/reference/performance.md#every-operator)."
+        f"PSDB is fastest for {listed(ranked[:_NAMED])}. **It is slower than MongoDB** for "
+        f"{len(slower)} of [{len(ranked)} kinds of work](docs/reference/performance.md), most of "
+        f"all for {listed(slower[:_NAMED])}. Some operators cost several times their mean."
     )
 
 
@@ -94,16 +95,6 @@ def _driver_tests() -> list[str]:
     ]
 
 
-def _clickbench() -> list[str]:
-    results = read("clickbench")["figures"]
-    kinds = results["Without indexes"], results["With indexes"]
-    means = [geometric_mean(ratios) for runs in kinds for ratios in runs.values()]
-    return [
-        "[ClickBench](docs/reference/performance.md#clickbench) on generated rows",
-        f"{min(means):.2f} to {max(means):.2f} times the CPU time, depending on indexes and caches",
-    ]
-
-
 def _ycsb() -> list[str]:
     ratios = [ratio for row in read("ycsb")["figures"].values() for ratio in row.values()]
     result = f"{min(ratios):.2f} to {max(ratios):.2f} times the CPU time"
@@ -115,22 +106,3 @@ def _tpcc() -> list[str]:
     orders, cpu = (f"{low:.2f} to {high:.2f}" for *_, (low, high) in rows)
     result = f"{cpu} times the CPU time for each order, and {orders} times the orders per second"
     return ["[TPC-C](docs/reference/performance.md#tpc-c)", result]
-
-
-def _loads() -> list[str]:
-    results = read("documents")["figures"]
-    ratios = results["Load"].values()
-    return [
-        "[Bulk loads](docs/reference/performance.md#kinds-of-document) of six kinds of document",
-        f"{min(ratios):.1f} to {max(ratios):.1f} times the CPU time",
-    ]
-
-
-def _latency() -> list[str]:
-    rows = read("latency")["figures"]["default"]
-    link = "docs/reference/performance.md#small-requests-beside-heavy-work"
-    reads, writes = (geometric_mean(latency_ratios(rows, kind)) for kind in (0, 1))
-    return [
-        f"[Small requests]({link}) beside heavy work",
-        f"{reads:.1f} (reads) and {writes:.1f} (writes) times the 99th percentile of latency",
-    ]

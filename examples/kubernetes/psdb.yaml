@@ -280,12 +280,12 @@ kind: Job
 metadata: {name: psdb-initiate, labels: {app: psdb}}
 spec:
   backoffLimit: 10
-  # A job cannot be changed, so one that remained would fail the next apply with another image.
-  ttlSecondsAfterFinished: 10
+  # A failed job keeps its logs for an hour. A job cannot be changed, so an upgrade deletes it.
+  ttlSecondsAfterFinished: 3600
   template:
     metadata: {labels: {app: psdb, part: initiate}}
     spec:
-      restartPolicy: OnFailure
+      restartPolicy: Never  # OnFailure would delete the pod, with its logs, at the limit
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001}
       containers:
         - name: initiate

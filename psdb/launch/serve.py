@@ -8,7 +8,7 @@ import os
 import platform
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
@@ -47,7 +47,6 @@ from psdb_wire.rate_limit import RateLimiter
 from psdb_wire.server import Server
 from psdb_world import collector, heaps
 from psdb_world.background import BackgroundTasks
-from psdb_world.event_loop import run_loop
 from psdb_world.files import descriptors, ownership
 from psdb_world.futures import first_done
 from psdb_world.log import Logger
@@ -210,6 +209,14 @@ def _for_tests(world: World, options: argparse.Namespace) -> World:
     return world
 
 
+def run_loop(work: Coroutine[Any, Any, int]) -> int:
+    if sys.platform == "win32":  # uvloop does not support it
+        return asyncio.run(work)
+    import uvloop
+
+    return int(uvloop.run(work))
+
+
 async def _serve(
     options: argparse.Namespace, document: Document, world: World, output: RealLog, host: Host
 ) -> int:
@@ -314,7 +321,7 @@ def _keeping_roster(options: argparse.Namespace, disk: Disk) -> AbstractContextM
 def _publishing(
     options: argparse.Namespace, servers: _Servers, port: int
 ) -> AbstractContextManager[None]:
-    """Tell the tools where the server of the directory is. An embedded server has its own file."""
+    """Publish the address of the server in its directory. An embedded server has its own file."""
     if options.command == "router" or hasattr(options, "detached"):
         return nullcontext()
     members: list[Any] = servers.nodes[1:] or servers.nodes

@@ -98,7 +98,8 @@ def test_a_rollout_outlasts_the_dns_cache_and_an_apply_meets_no_finished_job() -
             (router,) = one["spec"]["template"]["spec"]["containers"]
             assert router["lifecycle"]["preStop"]["sleep"]["seconds"] >= 5
         if one["kind"] == "Job":
-            assert one["spec"]["ttlSecondsAfterFinished"] <= 60
+            assert one["spec"]["ttlSecondsAfterFinished"] >= 600
+            assert one["spec"]["template"]["spec"]["restartPolicy"] == "Never"
 
 
 def test_the_upgrade_selects_every_server_and_the_routers_last() -> None:

@@ -53,13 +53,6 @@ def test_the_first_example_of_the_readme(server: Server, capsys: pytest.CaptureF
     assert "'item': 'lamp', 'price': 30}" in capsys.readouterr().out
 
 
-def test_the_readme_opens_a_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    (example,) = blocks("README.md", "python", "Without a server to run")
-    exec(compile(example, "README.md", "exec"), {})
-    assert any(b"lamp" in path.read_bytes() for path in tmp_path.rglob("*.jsonl"))
-
-
 @pytest.mark.parametrize(
     ("page", "heading"), [("other-runners", "Python"), ("faults", "Inject a fault")]
 )

@@ -145,9 +145,10 @@ def test_documented_defaults_match_the_code() -> None:
     for port in DEFAULT_PORTS.values():
         assert str(port) in RUNNING
     options = StoreOptions()
-    assert f"{options.checkpoint_seconds:g} seconds" in RUNNING
+    limits = PAGES["docs/reference/limits.md"]
+    assert f"every {options.checkpoint_seconds:g} seconds" in limits
     limit = CheckpointSchedule(options, 0, None)._log_bytes_max
-    assert f"{limit // 2**20} MiB for {options.cache_bytes // 2**20} MB" in RUNNING
+    assert f"{limit // 2**20} MiB for {options.cache_bytes // 2**20} MB" in limits
     assert f"{options.oplog_bytes // 2**20} MiB" in RUNNING
 
 

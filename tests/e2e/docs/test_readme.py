@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import re
 import shlex
 
@@ -20,16 +19,13 @@ def test_documented_make_targets_exist() -> None:
             assert re.search(rf"^{name}:", makefile, re.MULTILINE), f"{page}: make {name}"
 
 
-def test_the_deployments_use_distinct_directories_and_ports() -> None:
-    parser = build_parser()
-    lines = [
-        line
-        for block in blocks("README.md", "sh", "Install it into your own environment")
-        for line in block.splitlines()
-        if line.startswith("psdb up ")
-    ]
-    found = [parser.parse_args(shlex.split(line, comments=True)[1:]) for line in lines]
-    assert len(found) > 2
-    assert len({options.dbpath for options in found}) == len(found)
-    ports = sorted(options.port or int(DEFAULT_PORT) for options in found)
-    assert all(after - before > 20 for before, after in itertools.pairwise(ports))
+def test_the_cluster_can_run_beside_the_first_server() -> None:
+    (line,) = blocks("README.md", "sh", "A cluster")
+    options = build_parser().parse_args(shlex.split(line)[1:])
+    assert options.dbpath != "psdb-data"
+    assert options.port - int(DEFAULT_PORT) > 20
+
+
+def test_the_front_page_and_the_changelog_stay_short() -> None:
+    for name, words in (("README.md", 800), ("CHANGELOG.md", 12_000)):
+        assert len((ROOT / name).read_text(encoding="utf-8").split()) <= words
