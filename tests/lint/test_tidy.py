@@ -143,6 +143,7 @@ SCHEDULES_CALLBACKS = {
     "psdb_wire/eager_task.py",
     # These gather the events of one iteration, or leave a callback's stack. None is long work.
     "lib/psdb_store/log/journal.py",
+    "lib/psdb_world/files/memory_disk.py",
     "psdb_wire/server.py",
     "shardsvr/psdb_shardsvr/replication/consensus/driver.py",
     "shardsvr/psdb_shardsvr/replication/links.py",
@@ -155,7 +156,6 @@ def test_long_work_yields_only_through_the_pausing_module() -> None:
         "sleep(0)": {
             "lib/psdb_base/scheduling/scheduler.py",
             "lib/psdb_query/stages/grouping/facet.py",  # lets the other branches run
-            "psdb/mock/clients.py",  # lets a new task start, on the application's loop
             "shardsvr/psdb_shardsvr/catalog/local_catalog.py",  # lets a new task start
         },
         ".call_soon(": SCHEDULES_CALLBACKS,
