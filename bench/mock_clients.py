@@ -2,7 +2,8 @@
 
     .venv/bin/python bench/mock_clients.py [CLIENTS]
 
-Each time includes the client's first insert. Memory is the PSS of this process and its children.
+Each time includes the client's first insert. CPU time, which includes a discarded client's removal,
+and memory (PSS) are those of this process and its children.
 """
 
 from __future__ import annotations
@@ -26,9 +27,17 @@ def timed_client(number: int) -> tuple[float, Any]:
     return (time.perf_counter() - began) * 1000, client
 
 
+def processes() -> list[psutil.Process]:
+    return [psutil.Process(), *psutil.Process().children(recursive=True)]
+
+
 def megabytes() -> float:
-    processes = [psutil.Process(), *psutil.Process().children(recursive=True)]
-    return sum(process.memory_full_info().pss for process in processes) / 1e6
+    return sum(process.memory_full_info().pss for process in processes()) / 1e6
+
+
+def cpu_ms() -> float:
+    time.sleep(0.5)  # removals are asynchronous
+    return sum(sum(process.cpu_times()[:2]) for process in processes()) * 1000
 
 
 def summary(times: list[float]) -> str:
@@ -39,7 +48,10 @@ def summary(times: list[float]) -> str:
 def main() -> None:
     count = int(sys.argv[1]) if sys.argv[1:] else CLIENTS
     print(f"first client: {timed_client(0)[0]:.0f} ms")
-    print(f"discarded clients: {summary([timed_client(n)[0] for n in range(count // 5)])}")
+    before = cpu_ms()
+    times = [timed_client(number)[0] for number in range(count // 5)]
+    each = (cpu_ms() - before) / len(times)
+    print(f"discarded clients: {summary(times)}, {each:.1f} ms of CPU time each")
     times, clients, peak = [], [], 0.0
     for number in range(count):
         taken, client = timed_client(number)

@@ -23,6 +23,7 @@ import re
 import sys
 import warnings
 from collections.abc import AsyncIterator, Generator, Iterator
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -30,6 +31,7 @@ import pytest
 
 import psdb
 from psdb import pytest_settings as settings
+from psdb.testserver import selection
 from psdb_base import libraries, optional
 
 if TYPE_CHECKING:
@@ -108,21 +110,19 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """Listen on `psdb_port` before a conftest.py or a test module imports the application."""
+    """Prepare for a conftest.py that creates a mock client, or connects to `psdb_port`."""
     config = early_config
-    only_informs = any(settings.option(config, name) for name in ("help", "version", "markers"))
-    if (
-        only_informs
-        or settings.text(config, "psdb_uri", "")
-        or not settings.number(config, "psdb_port")
-    ):
+    if any(settings.option(config, name) for name in ("help", "version", "markers")):
+        return
+    _select_for_mock(config, "version", settings.mongodb_version(config))
+    _watch_scans(config)
+    if settings.text(config, "psdb_uri", "") or not settings.number(config, "psdb_port"):
         return
     is_worker = "PYTEST_XDIST_WORKER" in os.environ
     has_workers = bool(settings.option(config, "numprocesses") or settings.option(config, "tx"))
     if has_workers and is_worker == _is_shared(config):
         _run_of(config).observe()
         return  # the controller starts a shared deployment, and a worker its own
-    _watch_scans(config)
     with contextlib.suppress(psdb.testing.DeploymentError):  # a fixture reports the error
         where = psdb.testing.control.path() if has_workers and not is_worker else None
         _start(config, settings.kind(config), where)
@@ -133,8 +133,20 @@ def pytest_configure(config: pytest.Config) -> None:
     settings.check(config)
     config.addinivalue_line("markers", "psdb_allow_scans: exempt a test from --psdb-forbid-scans")
     config.addinivalue_line("markers", "psdb_seed(*directories): fill mongo_db from their files")
+    _select_for_mock(config, "version", settings.mongodb_version(config))
     _watch_scans(config)
     _yield_to_other_plugins(config)
+
+
+def _select_for_mock(config: pytest.Config, name: str, value: str | None) -> None:
+    config.add_cleanup(partial(setattr, selection, name, getattr(selection, name)))
+    setattr(selection, name, value)
+
+
+def pytest_report_header(config: pytest.Config) -> list[str]:
+    if not settings.text(config, "psdb_uri", ""):
+        return []
+    return ["psdb: the fixtures use --psdb-uri; clients of psdb.mock do not use it"]
 
 
 def _yield_to_other_plugins(config: pytest.Config) -> None:
@@ -187,6 +199,7 @@ def _watch_scans(config: pytest.Config) -> None:
         raise pytest.UsageError("--psdb-forbid-scans needs PSDB's own servers, not --psdb-uri")
     report = _run_of(config).scans = psdb.testing.scans.ScanReport.activate()
     config.add_cleanup(report.close)
+    _select_for_mock(config, "scan_report", str(report.path))
 
 
 @pytest.hookimpl(hookwrapper=True)

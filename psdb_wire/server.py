@@ -710,7 +710,7 @@ class Server:
         connect in load-balanced mode.
         """
         listener = await self._network.listen(
-            host, port, self._accept_balanced if shared or balanced else self._accept, shared=shared
+            host, port, self.accept_balanced if shared or balanced else self.accept, shared=shared
         )
         self._listeners.append(listener)
         return listener.port
@@ -737,11 +737,12 @@ class Server:
 
     # -- connection bookkeeping ---------------------------------------------------------------
 
-    def _accept(self) -> ServerConnection:
+    def accept(self) -> ServerConnection:
+        """Return the protocol for a new connection."""
         return ServerConnection(self, self.next_connection_id())
 
-    def _accept_balanced(self) -> ServerConnection:
-        connection = self._accept()
+    def accept_balanced(self) -> ServerConnection:
+        connection = self.accept()
         connection.is_balanced = True
         return connection
 

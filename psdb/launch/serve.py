@@ -8,7 +8,7 @@ import os
 import platform
 import sys
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
@@ -47,6 +47,7 @@ from psdb_wire.rate_limit import RateLimiter
 from psdb_wire.server import Server
 from psdb_world import collector, heaps
 from psdb_world.background import BackgroundTasks
+from psdb_world.event_loop import run_loop
 from psdb_world.files import descriptors, ownership
 from psdb_world.futures import first_done
 from psdb_world.log import Logger
@@ -207,14 +208,6 @@ def _for_tests(world: World, options: argparse.Namespace) -> World:
         system.skip_drive_flushes()
         world = with_faults(world)
     return world
-
-
-def run_loop(work: Coroutine[Any, Any, int]) -> int:
-    if sys.platform == "win32":  # uvloop does not support it
-        return asyncio.run(work)
-    import uvloop
-
-    return int(uvloop.run(work))
 
 
 async def _serve(

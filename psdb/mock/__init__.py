@@ -4,7 +4,7 @@
 
     client = mongomock.MongoClient()  # a new, empty replica set
 
-The deployments run in one child process, which exits with this one and removes their data.
+The deployments run in one child process, which this import starts and which exits with this one.
 """
 
 from __future__ import annotations
@@ -32,33 +32,39 @@ from pymongo.errors import (
 )
 from pymongo.write_concern import WriteConcern
 
-from psdb.mock import clients, gridfs, store
+from psdb.mock import clients, codec_options, collection, gridfs, store, versions
 from psdb.mock.clients import AsyncMongoClient, MongoClient
 from psdb.mock.patching import patch
-from psdb_base.limits import MONGODB_VERSION as SERVER_VERSION
 from psdb_base.version import PSDB_VERSION as __version__
 
 __all__ = [
     "SERVER_VERSION", "AsyncMongoClient", "BulkWriteError", "Collection", "CollectionInvalid",
     "ConfigurationError", "Database", "DuplicateKeyError", "InvalidName", "InvalidOperation",
     "InvalidURI", "MongoClient", "ObjectId", "OperationFailure", "PyMongoError", "WriteConcern",
-    "WriteError", "__version__", "gridfs", "ignore_feature", "patch", "store", "utcnow",
-    "warn_on_feature",
+    "WriteError", "__version__", "codec_options", "collection", "gridfs", "ignore_feature", "patch",
+    "store", "utcnow", "warn_on_feature",
 ]  # fmt: skip
 _FEATURES: Final = ("array_filters", "collation", "let", "session")
 _PYMONGO_MODULES: Final = (
-    "collection", "command_cursor", "database", "read_concern", "read_preferences", "results",
-    "write_concern",
+    "command_cursor", "database", "read_concern", "read_preferences", "results", "write_concern",
 )  # fmt: skip
 """The modules that mongomock imitates under the same names."""
 _MODULES: Final = {
     **{name: import_module(f"pymongo.{name}") for name in _PYMONGO_MODULES},
-    "codec_options": import_module("bson.codec_options"),
     "mongo_client": clients,
     "object_id": import_module("bson.objectid"),
 }
 globals().update(_MODULES)
 sys.modules.update({f"{__name__}.{name}": module for name, module in _MODULES.items()})
+
+SERVER_VERSION: str
+"""The version of new deployments. Until it is assigned, it follows pytest and the environment."""
+
+
+def __getattr__(name: str) -> str:
+    if name != "SERVER_VERSION":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return versions.default()
 
 
 def ignore_feature(feature: str) -> None:

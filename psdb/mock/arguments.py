@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from pymongo.uri_parser import parse_uri, split_hosts
 
-from psdb.mock import upkeep
+from psdb.testserver.mock_host import ADDRESS
 
 type Address = tuple[str, int | None]
 """A host and its port, or the path of a Unix socket and None."""
@@ -48,10 +48,10 @@ class Arguments(NamedTuple):
         return cls(addresses, path, {name: options[name] for name in filter(_applies, options)})
 
     def for_port(self, port: int) -> dict[str, Any]:
-        """Return PyMongo's arguments for the deployment at a port."""
+        """Return PyMongo's arguments for the host at a port."""
         # In load-balanced mode each open cursor has its own connection, so the pool has no limit.
-        own = {"loadBalanced": True, "maxPoolSize": None, "maxIdleTimeMS": upkeep.IDLE_MS}
-        uri = f"mongodb://127.0.0.1:{port}/{self.path}"
+        own = {"loadBalanced": True, "maxPoolSize": None}
+        uri = f"mongodb://{ADDRESS}:{port}/{self.path}"
         return {"host": uri, "connect": False, **self.options, **own}
 
 

@@ -9,17 +9,18 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import AsyncGenerator, Callable
-from contextvars import Context
-from functools import cache
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from psdb import driver
-from psdb.mock import upkeep
+from psdb.mock import recent
 from psdb.mock.arguments import Address, Arguments, Hosts
+from psdb.mock.handles import ClientHandles, Namespace
+from psdb.mock.loops import InEachLoop, LoopState
 from psdb.mock.store import ServerStore
+from psdb.testserver.mock_host import TICKET
 
-__all__ = ["INITIALIZERS", "AsyncMongoClient", "MongoClient", "attach"]
+__all__ = ["INITIALIZERS", "AsyncMongoClient", "MongoClient", "attach", "pymongo_class"]
 
 if TYPE_CHECKING:
     _Base = Any
@@ -30,7 +31,6 @@ INITIALIZERS: Final[dict[type, Callable[..., None]]] = {
     found: vars(found)["__init__"] for found in driver.client_classes()
 }
 """The `__init__` of each of PyMongo's client classes, which a patch replaces."""
-_TEND_SECONDS: Final = 1.0
 
 
 class _NoExecutor:
@@ -40,7 +40,7 @@ class _NoExecutor:
     def wake(self) -> None: ...
 
 
-class _Mock(_Base):  # type: ignore[misc]
+class _Mock(ClientHandles):
     """What the synchronous and the asynchronous client have in common."""
 
     _store: ServerStore
@@ -76,21 +76,35 @@ class _Sync(_Mock):
         return self._named
 
     def close(self) -> None:
-        """Do nothing. The connections close when they are idle."""
+        """Do nothing. The connections close with the client, or when others have been used."""
 
     def _init_background(self, *arguments: Any) -> None:
         super()._init_background(*arguments)
-        weakref.finalize(self, upkeep.submit, self._topology.close).atexit = False
+        # A finalizer may interrupt any code, but none that holds a lock of a collected client.
+        weakref.finalize(self, self._topology.close).atexit = False
 
     def _get_topology(self) -> Any:
-        upkeep.note_use(self)
+        recent.note_use(self)
+        if self._kill_cursors_queue:
+            self._process_kill_cursors()
         return super()._get_topology()
+
+    def _release_connections(self) -> None:
+        self._process_periodic_tasks()
+        for server in list(self._topology._servers.values()):
+            if server.pool.conns:
+                server.pool.reset_without_pause()
 
 
 class _Async(_Mock):
-    """A suite may use one client in a new event loop for each test. Each loop gets connections."""
+    """A suite may use one client in many event loops, one after another or in several threads."""
 
-    _keeper: _Keeper | None = None
+    _states: dict[asyncio.AbstractEventLoop, LoopState]
+    _kill_cursors_queue = InEachLoop()
+    _lock = InEachLoop()
+    _loop = InEachLoop()
+    _opened = InEachLoop()
+    _topology = InEachLoop()
 
     @property
     async def address(self) -> Address:
@@ -99,90 +113,62 @@ class _Async(_Mock):
 
     async def close(self) -> None:
         """Close the idle connections, for a loop that will be closed without a shutdown."""
-        if self._is_kept():
-            for server in self._topology._servers.values():
-                await server.pool.reset_without_pause()
+        if state := self._states.get(asyncio.get_running_loop()):
+            await state.close_idle_connections()
 
     aclose = close
 
-    def _is_kept(self) -> bool:
-        return self._keeper is not None and self._keeper.loop is asyncio.get_running_loop()
-
     async def _get_topology(self) -> Any:
-        if not self._is_kept():
-            self._loop, self._opened = None, False
+        recent.note_use(self)
+        loop = asyncio.get_running_loop()
+        if loop not in self._states:
+            self._release_connections()
+            state = self._states[loop] = LoopState(self)
+            self._kill_cursors_queue, self._lock, self._loop = [], asyncio.Lock(), loop
             self._init_background()
-            self._keeper = _Keeper(self)
-            await self._keeper.start()
+            await state.start()
+        self._states[loop].was_used = True
         return await super()._get_topology()
 
+    def _close_cursor_soon(self, cursor_id: int, address: Any, conn_mgr: Any = None) -> None:
+        """A cursor can be collected in any thread, but its connection belongs to one loop."""
+        if conn_mgr is None or conn_mgr.conn is None:
+            super()._close_cursor_soon(cursor_id, address, conn_mgr)
+            return
+        for state in list(self._states.values()):
+            if conn_mgr.conn.pool_ref() in state.pools():
+                state.values["_kill_cursors_queue"].append((address, cursor_id, conn_mgr))
 
-class _Keeper:
-    """Tends a client's connections in one loop, and closes them with the client or the loop.
-
-    It has no lasting task, because tests wait for all tasks, or close a loop without canceling
-    them. It uses a timer, and a generator, which a loop closes when it shuts down.
-
-    Attributes:
-        loop: The loop, until the connections have been closed.
-    """
-
-    def __init__(self, client: Any) -> None:
-        self.loop: asyncio.AbstractEventLoop | None = asyncio.get_running_loop()
-        self._client = weakref.ref(client)
-        self._topology = client._topology
-        self._lifetime = self._until_closed()
-        self._task: asyncio.Task[None] | None = None
-
-    async def start(self) -> None:
-        await anext(self._lifetime)
-        self._schedule()
-
-    async def _until_closed(self) -> AsyncGenerator[None]:
-        try:
-            yield
-        finally:
-            self.loop = None
-            await self._topology.close()
-
-    def _schedule(self) -> None:
-        # The current context may hold the deadline of a `pymongo.timeout`.
-        asyncio.get_running_loop().call_later(_TEND_SECONDS, self._wake, context=Context())
-
-    def _wake(self) -> None:
-        if self.loop is not None:
-            self._schedule()
-            if self._task is None or self._task.done():
-                self._task = self.loop.create_task(self._tend())
-
-    async def _tend(self) -> None:
-        if (client := self._client()) is not None and client._keeper is self:
-            await client._process_periodic_tasks()
-        else:
-            await self._lifetime.aclose()
+    def _release_connections(self) -> None:
+        """Forget the loops that were closed without a shutdown. The others tend their own."""
+        for loop in list(self._states):
+            if loop.is_closed():
+                self._states.pop(loop, None)
 
 
-def _pymongo_class(cls: type) -> type:
+def pymongo_class(cls: type) -> type:
     return next(found for found in INITIALIZERS if issubclass(cls, found))
 
 
-@cache
 def _with_life_cycle(cls: type) -> type:
     """Return a class like `cls`, whose methods reach the overrides here before PyMongo's."""
-    base = _pymongo_class(cls)
-    if cls is not base:  # an application's subclass, which may extend `close`
-        return driver.subclass(cls.__name__, cls.__module__, cls, _with_life_cycle(base))
-    mixin = _Sync if base.__name__ == "MongoClient" else _Async
-    return driver.subclass(base.__name__, "psdb.mock", _OfNewDeployment, mixin, base)
+    if cls in _CLASSES:
+        return _CLASSES[cls]
+    # The class of an application or a patch keeps the result, so that both can be collected.
+    if "_mock_class" not in vars(cls):
+        bases = cls, _CLASSES[pymongo_class(cls)]
+        cls._mock_class = driver.subclass(cls.__name__, cls.__module__, *bases)  # type: ignore[attr-defined]
+    return cast("type", vars(cls)["_mock_class"])
 
 
-def attach(client: Any, given: Arguments, address: Address, store: ServerStore) -> None:
-    """Initialize a new client of any of PyMongo's classes as one of a deployment."""
-    cls: type = type(client)
+def attach(client: Any, cls: type, given: Arguments, address: Address, store: ServerStore) -> None:
+    """Initialize a new client of any of PyMongo's classes as a `cls` of a deployment."""
+    port, ticket = store.address()
     if not isinstance(client, _Mock):
         client.__class__ = _with_life_cycle(cls)
-    client._store, client._named = store, address
-    INITIALIZERS[_pymongo_class(cls)](client, **given.for_port(store.port))
+    vars(client).update(_store=store, _named=address, _namespace=Namespace(), _states={})
+    INITIALIZERS[pymongo_class(cls)](client, **given.for_port(port))
+    client._options.pool_options._PoolOptions__metadata[TICKET] = list(ticket)
 
 
 class _OfNewDeployment(_Base):  # type: ignore[misc]
@@ -203,11 +189,15 @@ class _OfNewDeployment(_Base):  # type: ignore[misc]
         if read_preference is not None:
             options["read_preference"] = read_preference
         given = Arguments.parse(host, port, options)
-        attach(self, given, given.addresses[0], _store or ServerStore())
+        attach(self, type(self), given, given.addresses[0], _store or ServerStore())
 
+
+_CLASSES: Final = {
+    base: driver.subclass(base.__name__, "psdb.mock", _OfNewDeployment, mixin, base)
+    for base, mixin in zip(INITIALIZERS, (_Sync, _Async), strict=True)
+}
 
 if TYPE_CHECKING:
-    from pymongo import AsyncMongoClient, MongoClient  # noqa: TC004 -- defined below
+    from pymongo import AsyncMongoClient, MongoClient
 else:
-    for _base in INITIALIZERS:
-        globals()[_base.__name__] = _with_life_cycle(_base)
+    MongoClient, AsyncMongoClient = _CLASSES.values()

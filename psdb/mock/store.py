@@ -2,44 +2,40 @@
 
 from __future__ import annotations
 
-import os
-import threading
 import weakref
-from contextlib import suppress
-from functools import partial
-from typing import Final
+from os import getpid
+from threading import Lock
 
-from psdb.mock import upkeep
-from psdb.testing import control
+from psdb.mock import host, versions
+from psdb.testserver import selection
+from psdb.testserver.mock_host import Ticket
 from psdb_base import optional
-
-_HOST: Final = "psdb.testserver.mock_host"
 
 
 class ServerStore:
-    """A deployment that starts with its first client. Clients with the same `_store` share it."""
+    """A deployment. Clients with the same `_store` share it, and the first selects its version."""
 
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._port = 0
+    def __init__(self, *, _version: str | None = None) -> None:
+        self._version = _version
+        self._lock = Lock()
+        self._address: tuple[int, Ticket] | None = None
 
-    @property
-    def port(self) -> int:
+    def address(self) -> tuple[int, Ticket]:
+        """Return the port to connect to, and the ticket to present there."""
         with self._lock:
-            if not self._port:
+            if self._address is None:
                 optional.warn_if_absent("icu")
-                where = control.path(_HOST)
-                self._port = control.order("start", where)
-                upkeep.start()
-                remove = partial(_remove, where, self._port, os.getpid())
-                weakref.finalize(self, upkeep.submit, remove).atexit = False
-            return self._port
+                version, running = versions.selected(self._version), host.current()
+                port, secret = running.address()
+                name = running.new_name()
+                self._address = port, Ticket(secret, name, version, selection.scan_report)
+                weakref.finalize(self, _remove, running, name, getpid()).atexit = False
+            return self._address
 
     def __deepcopy__(self, _memo: object) -> ServerStore:
         return self
 
 
-def _remove(where: str, port: int, owner: int) -> None:
-    if owner == os.getpid():  # a forked process must leave its parent's data
-        with suppress(control.DeploymentError):
-            control.order("stop", where, port=port)
+def _remove(running: host.Host, name: str, owner: int) -> None:
+    if owner == getpid():  # a forked process must leave its parent's data
+        running.remove(name)

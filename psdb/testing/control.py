@@ -35,13 +35,13 @@ class GoneError(DeploymentError):
 class _TestServer:
     """Handle of the test server process."""
 
-    def __init__(self, module: str) -> None:
+    def __init__(self) -> None:
         self.owner = os.getpid()
         self._path = ""
         # A file rather than a pipe, which would fill up because it is read only after a failure.
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 -- `close` closes it
         self._process = Popen(  # noqa: S603 -- one of PSDB's own modules
-            [sys.executable, "-P", "-m", module],
+            [sys.executable, "-P", "-m", _TEST_SERVER],
             stdin=PIPE,
             stdout=PIPE,
             stderr=self._errors,
@@ -82,13 +82,14 @@ class _TestServer:
 
 
 _lock = threading.Lock()
-_servers: dict[str, _TestServer] = {}
+_server: _TestServer | None = None
 
 
-def _begin(module: str = _TEST_SERVER) -> _TestServer:
-    if module not in _servers or not _servers[module].is_mine:
-        _servers[module] = _TestServer(module)
-    return _servers[module]
+def _begin() -> _TestServer:
+    global _server  # noqa: PLW0603 -- one for each process
+    if _server is None or not _server.is_mine:
+        _server = _TestServer()
+    return _server
 
 
 def begin() -> None:
@@ -97,10 +98,10 @@ def begin() -> None:
         _begin()
 
 
-def path(module: str = _TEST_SERVER) -> str:
-    """Return the control socket of the server that runs a module, starting it if necessary."""
+def path() -> str:
+    """Return the control socket of the test server, starting it if necessary."""
     with _lock:
-        return _begin(module).path()
+        return _begin().path()
 
 
 def _result(answer: bytes) -> Any:
@@ -116,7 +117,7 @@ def order(do: str, where: str, **arguments: Any) -> Any:
     """Send a request to the test server and return its result.
 
     Args:
-        do: The name of the request, a key of that server's `HANDLERS`.
+        do: The name of the request, a key of `psdb.testserver.service.HANDLERS`.
         where: The path of the control socket, as returned by `path`.
         arguments: The arguments of the request.
 

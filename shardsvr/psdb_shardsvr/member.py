@@ -693,8 +693,8 @@ class Member(Node):
         if (service := self._replication_service) is not None:
             await service.before_shutdown(force=force, timeout_seconds=timeout_seconds)
 
-    async def stop(self) -> None:
-        """Transfer leadership, stop serving, write a checkpoint and release the dbpath."""
+    async def stop(self, *, save: bool = True) -> None:
+        """Transfer leadership, stop serving and release the dbpath. `save` writes a checkpoint."""
         if (service := self._replication_service) is not None:
             await service.stop()
         await super().stop()
@@ -703,7 +703,7 @@ class Member(Node):
         self.change_streams.close()
         await self.peers.close()
         await self.local_database.close()
-        await self.storage.engine.close(save_derived=self.search_indexes.save)
+        await self.storage.engine.close(save=save, save_derived=self.search_indexes.save)
 
     def cursor_fields(self, cursor: Cursor) -> Document:
         execution = cursor.execution and cursor.execution()

@@ -56,6 +56,14 @@ async def initiate(replica_set: ReplicaSet, document: Document | None) -> None:
         replica_set.change_in_progress = False
 
 
+async def initiate_alone(replica_set: ReplicaSet) -> None:
+    """Initiate a new member as a set of one. It need not reach itself, which could time out."""
+    members = [{"_id": 0, "host": replica_set.server.host}]
+    config = _first_config(replica_set, {"_id": replica_set.name, "members": members})
+    own = msgspec.structs.replace(config.members[0], member_id=replica_set.storage.engine.member.id)
+    await replica_set.initiate(msgspec.structs.replace(config, members=(own,)))
+
+
 async def _default_config(replica_set: ReplicaSet) -> Document:
     host = default_name.address(replica_set)
     view = await replica_set.heartbeats.send(host)

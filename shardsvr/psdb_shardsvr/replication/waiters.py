@@ -19,11 +19,17 @@ from psdb_world.futures import retrieve_error
 
 
 class ReplicationWaiters:
-    """A condition variable: any progress calls `wake`, and each waiter rechecks its condition."""
+    """A condition variable: any progress calls `wake`, and each waiter rechecks its condition.
+
+    Attributes:
+        accepts_any_concern: A committed write meets every write concern. This is for the member of
+            a mock, which stands for an application's set of unknown size and tags.
+    """
 
     def __init__(self, replica_set: ReplicaSetState, peers: Peers) -> None:
         self._set = replica_set
         self._peers = peers
+        self.accepts_any_concern = False
         self._waiting: list[asyncio.Future[None]] = []
         self._time_requests: dict[str, asyncio.Future[Document]] = {}
 
@@ -106,6 +112,8 @@ class ReplicationWaiters:
 
         Return the `writeConcernError`, or None if the concern is met.
         """
+        if self.accepts_any_concern:
+            return None
         config = self._set.config
         assert config is not None
         failed = concerns.unsatisfiable(config, concern)

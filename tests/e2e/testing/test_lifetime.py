@@ -99,10 +99,9 @@ def test_a_failed_start_is_reported_with_its_log() -> None:
 @pytest.mark.long
 def test_a_dead_server_process_is_reported_and_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     # the server process of the other tests keeps running
-    monkeypatch.setattr(control, "_servers", {})
+    monkeypatch.setattr(control, "_server", None)
     with Standalone() as lost:
-        (server,) = control._servers.values()
-        os.kill(server._process.pid, signal.SIGKILL)
+        os.kill(control._server._process.pid, signal.SIGKILL)
         wait_until(lambda: not servers_of(Path(lost._running["folder"])), "its servers are gone")
         with pytest.raises(DeploymentError, match="test server has exited"):
             lost.reset()
@@ -113,7 +112,7 @@ def test_a_dead_server_process_is_reported_and_replaced(monkeypatch: pytest.Monk
 def test_a_server_process_startup_error_is_reported(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(control, "_servers", {})
+    monkeypatch.setattr(control, "_server", None)
     monkeypatch.setenv("PYTHONHOME", str(tmp_path))
     for _ in range(2):
         with pytest.raises(DeploymentError, match="cannot be started:"):

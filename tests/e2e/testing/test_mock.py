@@ -4,31 +4,32 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import inspect
 import os
 import socket
-import subprocess
-import sys
+import threading
 import unittest
 import warnings
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from importlib import import_module
 from pathlib import Path
 from unittest import mock
 
 import gridfs
-import psutil
 import pymongo
 import pytest
 from pymongo import MongoClient as ImportedEarlier
-from pymongo.errors import OperationFailure, ServerSelectionTimeoutError
+from pymongo.errors import ConnectionFailure, OperationFailure, ServerSelectionTimeoutError
 
 import psdb
 from psdb import mock as mongomock
-from psdb.testing import Standalone, control
-from support.processes import runs
+from psdb.mock import host, recent
+from psdb.testing import Standalone
+from psdb.testserver.mock_host import Ticket
+from psdb_world import collector
 from support.waiting import wait_until
-
-HOST = "psdb.testserver.mock_host"
 
 
 def ids(client) -> list:
@@ -36,7 +37,9 @@ def ids(client) -> list:
 
 
 def is_patched() -> bool:
-    return not pymongo.MongoClient.__init__.__module__.startswith("pymongo.")
+    is_replaced = pymongo.MongoClient is not ImportedEarlier
+    assert is_replaced != ImportedEarlier.__init__.__module__.startswith("pymongo.")
+    return is_replaced
 
 
 @pytest.fixture
@@ -194,86 +197,220 @@ def test_the_connections_of_an_async_client_close(end: str) -> None:
     assert listener.connection_closed.call_count == listener.connection_created.call_count == 1
 
 
-def test_a_connection_that_was_used_under_a_frozen_clock_closes() -> None:
-    """An idle server drops its connections, and the client's next request would fail."""
+def test_an_async_client_works_in_several_loops_at_once() -> None:
+    client, together = mongomock.AsyncMongoClient(), threading.Barrier(4)
+
+    async def work(number: int) -> list:
+        for turn in range(5):
+            together.wait(timeout=60)
+            await client.shop.orders.insert_many({"_id": f"{number}.{turn}.{n}"} for n in range(3))
+            await anext(client.shop.orders.find(batch_size=1))  # an abandoned cursor
+        together.wait(timeout=60)
+        return await client.shop.orders.find(batch_size=7).to_list()
+
+    with ThreadPoolExecutor(4) as threads:
+        found = threads.map(lambda number: len(asyncio.run(work(number))), range(4))
+        assert list(found) == [60] * 4
+
+
+def test_an_async_client_has_the_same_collection_each_time() -> None:
+    async def work() -> None:
+        db = mongomock.AsyncMongoClient().shop
+        assert await db.create_collection("orders") is db.orders
+        with mock.patch.object(db.orders, "insert_one") as insert:
+            await db["orders"].insert_one({})
+        insert.assert_awaited_once()
+
+    asyncio.run(work())
+
+
+def test_only_the_recent_clients_keep_connections_and_abandoned_cursors() -> None:
     listener = mock.Mock(spec=pymongo.monitoring.ConnectionPoolListener)
-    client = mongomock.MongoClient(event_listeners=[listener])
+    store = mongomock.store.ServerStore()
+    client = mongomock.MongoClient(event_listeners=[listener], _store=store)
     with mock.patch("time.monotonic", return_value=1e10):
         client.shop.orders.insert_many({"_id": number} for number in range(3))
         reading = client.shop.orders.find(batch_size=2)
-        assert next(reading) == {"_id": 0}
-        assert ids(client) == [0, 1, 2]
-    wait_until(lambda: listener.connection_closed.called, "the idle connection is closed")
+        assert next(reading) == next(client.shop.orders.find(batch_size=2)) == {"_id": 0}
+    others = [mongomock.MongoClient(_store=store) for _ in range(recent.CLIENTS_MAX)]
+    assert [ids(other) for other in others] == [[0, 1, 2]] * len(others)
+    assert (listener.connection_created.call_count, listener.connection_closed.call_count) == (2, 1)
+    assert others[0].admin.command("serverStatus")["metrics"]["cursor"]["open"]["total"] == 1
     assert list(reading) == [{"_id": 1}, {"_id": 2}]
 
 
-def test_a_deployment_is_removed_with_its_last_client() -> None:
-    client = mongomock.MongoClient()
-    client.removed.orders.insert_one({"_id": 1})
-    client.admin.command("fsync")
-    (data,) = Path(control.path(HOST)).parent.glob("*/**/removed*")
-    with mock.patch("socket.socket", side_effect=AssertionError):  # as the next test might
+@pytest.mark.parametrize("cls", [mongomock.MongoClient, mongomock.AsyncMongoClient])
+def test_databases_and_patches_do_not_delay_the_removal_of_a_deployment(cls: type) -> None:
+    client = cls()
+    with mock.patch.object(client.shop.orders, "drop"):
+        client.shop.orders.archive.note = "kept"
+    if cls is mongomock.MongoClient:
+        client.shop.orders.insert_one({"_id": 1})
+    store = weakref.ref(client._store)
+    with collector.paused():
         del client
-        gc.collect()
-        wait_until(lambda: not data.exists(), "its files are gone")
+        assert store() is None
+
+
+def answers(ticket: Ticket) -> bool:
+    """Return whether the host accepts a connection with this ticket."""
+    store = mongomock.store.ServerStore()
+    store._address = host.current().address()[0], ticket
+    try:
+        return bool(mongomock.MongoClient(_store=store).admin.command("ping")["ok"])
+    except ConnectionFailure:
+        return False
+
+
+def test_the_host_refuses_a_wrong_secret_and_a_removed_deployment() -> None:
+    client = mongomock.MongoClient()
+    _, ticket = client._store.address()
+    assert ticket.secret not in str(client.admin.command("currentOp"))
+    assert answers(ticket)
+    assert not answers(ticket._replace(secret="wrong"))
+    assert not answers(ticket._replace(name=1))
+    del client
+    wait_until(lambda: not answers(ticket), "the deployment is removed")
+
+
+def visible_state(client) -> dict:
+    status = client.admin.command("serverStatus")
+    return {
+        "databases": client.list_database_names(),
+        "users": client.admin.command("usersInfo")["users"],
+        "parameters": client.admin.command("getParameter", "*")["notablescan"],
+        "sessions": len(client.admin.aggregate([{"$listLocalSessions": {}}]).to_list()),
+        "oplog": [entry["op"] for entry in client.local.oplog.rs.find()],
+        "cursors": status["metrics"]["cursor"],
+        "connections": status["connections"],
+        **{name: status[name] for name in ("opcounters", "transactions", "asserts")},
+    }
+
+
+def test_a_fresh_client_is_indistinguishable_from_the_first() -> None:
+    used = mongomock.MongoClient()
+    first = visible_state(used)
+    used.admin.command("createUser", "ada", pwd="secret", roles=["root"])
+    used.admin.command("setParameter", notablescan=True)
+    with used.shop.watch(), used.start_session() as session, session.start_transaction():
+        used.shop.orders.insert_one({}, session=session)
+        assert visible_state(mongomock.MongoClient()) == first
+    assert visible_state(used) != first
+    del used, session
+    assert visible_state(mongomock.MongoClient()) == first
+
+
+def test_a_member_can_be_reconfigured_but_reaches_no_other_server(standalone: Standalone) -> None:
+    admin = mongomock.MongoClient().admin
+    config = admin.command("replSetGetConfig")["config"]
+    config["members"][0]["tags"] = {"dc": "ny"}
+    admin.command("replSetReconfig", config | {"version": 2})
+    assert admin.command("hello")["tags"] == {"dc": "ny"}
+    config["members"].append({"_id": 1, "host": standalone.uri.split("/")[2]})
+    admin.command("replSetReconfig", config | {"version": 3})
+    wait_until(lambda: "refused" in str(admin.command("replSetGetStatus")), "it has tried")
 
 
 @pytest.mark.long
-def test_idle_clients_keep_their_data_and_hold_no_connection() -> None:
-    clients = [mongomock.MongoClient() for _ in range(60)]
+def test_an_idle_member_is_elected_again_after_it_steps_down() -> None:
+    client = mongomock.MongoClient()
+    client.shop.orders.insert_one({"_id": 1})
+    with client.shop.watch(max_await_time_ms=300) as changes:
+        assert changes.try_next() is None  # meanwhile, the member's ticks pause
+    client.admin.command("replSetStepDown", 1, force=True)
+    wait_until(lambda: client.shop.orders.insert_one({"_id": 2}), "it is the primary again")
+    assert ids(client) == [1, 2]
+
+
+@pytest.mark.long
+def test_idle_members_stop_and_keep_their_data_users_and_version() -> None:
+    with mock.patch.object(mongomock, "SERVER_VERSION", "7.0"):
+        clients = [mongomock.MongoClient() for _ in range(60)]
+    clients[1].admin.command("createUser", "ada", pwd="secret", roles=[])
+    processes = []
     for number, client in enumerate(clients):
-        client.shop.orders.insert_many({"_id": n, "client": number} for n in range(3))
-    reading = clients[0].shop.orders.find(batch_size=1)
-    assert next(reading)["_id"] == 0
-    host = psutil.Process(control._servers[HOST]._process.pid)
-    root = Path(control.path(HOST)).parent
+        client.shop.orders.create_index("n", unique=True)
+        client.shop.orders.insert_many(
+            {"n": n, "client": number, "text": "x" * 9000} for n in range(3)
+        )
+        processes.append(client.admin.command("hello")["topologyVersion"]["processId"])
+        if number == 0:
+            reading = client.shop.orders.find(batch_size=1)
+            assert next(reading)["n"] == 0
 
-    def running() -> int:
-        paths = (Path(file.path) for file in host.open_files())
-        return len({path.relative_to(root).parts[0] for path in paths if root in path.parents})
+    def has_restarted(number: int) -> bool:
+        hello = clients[number].admin.command("hello")
+        clients[number]._release_connections()
+        return hello["topologyVersion"]["processId"] != processes[number]
 
-    assert running() > 0
-    wait_until(lambda: running() < 30, "the idle members have stopped")
-    assert [document["_id"] for document in reading] == [1, 2]
+    unused = iter(range(2, 28))
+    wait_until(lambda: has_restarted(next(unused)), "an idle member has stopped", interval=0.5)
+    assert [document["n"] for document in reading] == [1, 2]
+    assert len(clients[1].admin.command("usersInfo")["users"]) == 1
     for number, client in enumerate(clients):
         assert client.shop.orders.distinct("client") == [number]
-        client.shop.orders.insert_one({})
+        assert client.server_info()["version"] == "7.0.0"
+        with pytest.raises(mongomock.DuplicateKeyError):
+            client.shop.orders.insert_one({"n": 0})
 
 
-LEAVES = """
-import os, sys, warnings
-from psdb import mock
-from psdb.testing import control
-from unittest.mock import patch
-with patch("subprocess.Popen"):
-    client = mock.MongoClient()
-client.shop.orders.insert_one({"_id": 1})
-if hasattr(os, "fork"):
-    warnings.filterwarnings("ignore", ".*is multi-threaded", module="__main__")  # as any client is
-    if not os.fork():
-        warnings.simplefilter("ignore")  # about what it has inherited
-        assert mock.MongoClient().shop.orders.count_documents({}) == 0
-        client.shop.orders.insert_one({"_id": 2})
-        sys.exit()
-    os.wait()
-    assert client.shop.orders.distinct("_id") == [1, 2]
-print(*(server._process.pid for server in control._servers.values()), flush=True)
-"""
+# -- versions --------------------------------------------------------------------------------------
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("end", ["", "os._exit(0)"], ids=["exit", "crash"])
-def test_a_program_leaves_nothing_behind(tmp_path: Path, end: str) -> None:
-    done = subprocess.run(
-        [sys.executable, "-W", "error::ResourceWarning", "-c", LEAVES + end],
-        env={**os.environ, "TMPDIR": str(tmp_path)},
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    assert done.stderr == ""
-    wait_until(lambda: not list(tmp_path.iterdir()), "its files are gone")
-    wait_until(lambda: not runs(int(done.stdout)), "its process is gone")
+@pytest.mark.parametrize(
+    ("variable", "value", "version"),
+    [
+        ("PSDB_MONGODB_VERSION", "8.0", "8.0.0"),
+        ("PSDB_MONGODB_VERSION", "6.0", "7.0.0"),
+        ("MONGODB", "5.0.5", "7.0.0"),
+        ("MONGODB", "mongodb://db.example.com", "8.3.0"),
+        ("MONGODB", "10.0.0.1", "8.3.0"),
+    ],
+)
+def test_the_environment_selects_the_version(variable: str, value: str, version: str) -> None:
+    with mock.patch.dict(os.environ, {variable: value}):
+        assert mongomock.MongoClient().server_info()["version"] == version
+        assert version == mongomock.SERVER_VERSION
+
+
+def test_the_version_belongs_to_each_deployment() -> None:
+    with mock.patch.object(mongomock, "SERVER_VERSION", "4.4.1"):
+        old = mongomock.MongoClient()
+    new, insert = mongomock.MongoClient(), [pymongo.InsertOne({}, namespace="shop.orders")]
+    assert new.bulk_write(insert).inserted_count == 1
+    with pytest.raises(mongomock.InvalidOperation, match=r"8\.0"):
+        old.bulk_write(insert)
+    with (
+        mock.patch.object(mongomock, "SERVER_VERSION", "99.0"),
+        pytest.raises(ValueError, match="must be one of"),
+    ):
+        mongomock.MongoClient()
+
+
+# -- Motor -----------------------------------------------------------------------------------------
+
+
+def test_the_motor_client_has_motor_s_classes_and_features() -> None:
+    from motor import motor_asyncio
+
+    from psdb.mock.motor import AsyncMongoMockClient
+
+    client = AsyncMongoMockClient(mock_build_info={"version": "7.0.2"})
+    orders, files = client.shop.orders, motor_asyncio.AsyncIOMotorGridFSBucket(client.shop)
+    assert type(orders) is motor_asyncio.AsyncIOMotorCollection
+
+    async def work() -> None:
+        async with await client.start_session() as session, session.start_transaction():
+            await orders.insert_one({"_id": -1}, session=session)
+            await session.abort_transaction()
+        reading = await files.open_download_stream(await files.upload_from_stream("a", b"x"))
+        assert await reading.read() == b"x"
+
+    asyncio.run(work())
+    asyncio.run(work())
+    asyncio.run(orders.insert_many([{} for _ in range(400)]))
+    assert len(asyncio.run(orders.find(batch_size=2).to_list())) == 400
+    assert asyncio.run(client.server_info())["version"] == "7.0.0"
 
 
 # -- patch -----------------------------------------------------------------------------------------
@@ -290,7 +427,7 @@ def test_one_address_has_one_deployment(only_loopback: None) -> None:
 
 
 @pytest.mark.parametrize(
-    ("host", "options"),
+    ("hosts", "options"),
     [
         ("mongodb+srv://ada:secret@db.example.com/shop?retryWrites=true", {}),
         ("mongodb://a.example.com,db.example.com/?replicaSet=x&readPreference=secondary", {}),
@@ -299,9 +436,9 @@ def test_one_address_has_one_deployment(only_loopback: None) -> None:
         (["db.example.com:27017"], {"directConnection": True}),
     ],
 )
-def test_a_patched_client_never_contacts_its_address(only_loopback: None, host, options) -> None:
+def test_a_patched_client_never_contacts_its_address(only_loopback: None, hosts, options) -> None:
     with mongomock.patch("db.example.com"):
-        client = pymongo.MongoClient(host, **options)
+        client = pymongo.MongoClient(hosts, **options)
     client.shop.orders.insert_one({"_id": 1})
     assert ids(client) == [1]
 
@@ -407,3 +544,53 @@ def test_a_patch_covers_motor_and_the_async_client(only_loopback: None) -> None:
         return await ids(pymongo.AsyncMongoClient("db.example.com"))
 
     assert asyncio.run(work()) == [1]
+
+
+@pytest.mark.parametrize(
+    ("module", "name"),
+    [
+        ("motor.motor_asyncio", "AsyncIOMotorClient"),
+        ("pymongo", "AsyncMongoClient"),
+        ("pymongo.asynchronous.mongo_client", "AsyncMongoClient"),
+        ("pymongo.mongo_client", "MongoClient"),
+        ("pymongo.synchronous.mongo_client", "MongoClient"),
+    ],
+)
+def test_each_name_of_a_client_remains_a_mock(only_loopback: None, module: str, name: str) -> None:
+    original = getattr(import_module(module), name)
+    with mongomock.patch("db.example.com"):
+        cls = getattr(import_module(module), name)
+        pymongo.MongoClient("db.example.com").shop.orders.insert_one({"_id": 1})
+
+    async def work() -> list:
+        client = cls("db.example.com")
+        assert isinstance(client, original)
+        return await found if inspect.isawaitable(found := ids(client)) else found
+
+    assert asyncio.run(work()) == [1]
+    assert getattr(import_module(module), name) is original
+
+
+def test_a_class_of_an_earlier_patch_reaches_the_one_in_effect(only_loopback: None) -> None:
+    with mongomock.patch("db.example.com") as earlier:
+        earlier("db.example.com").shop.orders.insert_one({"_id": 1})
+    with mongomock.patch("db.example.com"):
+        assert ids(earlier("db.example.com")) == []
+    with mongomock.patch("other.example.com"):
+        assert ids(earlier("db.example.com")) == [1]
+
+
+def test_the_class_of_a_patch_stands_for_the_original() -> None:
+    client = mongomock.MongoClient()
+    with mongomock.patch(), mock.patch("pymongo.MongoClient.server_info", return_value=1):
+        assert isinstance(client, pymongo.MongoClient[dict].__origin__)
+        assert pymongo.MongoClient().server_info() == ImportedEarlier().server_info() == 1
+
+
+def test_the_deployments_of_a_patch_are_collected_with_it() -> None:
+    with mongomock.patch() as cls:
+        subclass = type("Shop", (cls,), {})
+        store = weakref.ref(subclass()._store)
+    del cls, subclass
+    gc.collect()
+    assert store() is None

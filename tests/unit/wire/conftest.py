@@ -90,7 +90,7 @@ def attach() -> Callable[..., tuple[ServerConnection, MemoryTransport]]:
     def connect(
         server: Server, high_water: int | None = None
     ) -> tuple[ServerConnection, MemoryTransport]:
-        connection = server._accept()
+        connection = server.accept()
         transport = MemoryTransport(asyncio.get_running_loop(), high_water)
         transport.protocol = connection
         connection.connection_made(transport)

@@ -48,6 +48,8 @@ class Driver:
     Attributes:
         core: The Raft state machine.
         engine: The storage engine. Installing a snapshot replaces it.
+        may_rest: The ticks of a set's only member pause until its next work. They time nothing
+            meanwhile, and add up in a process with hundreds of members.
         storage: The queue of log operations.
         tasks: Starts the background work.
         noop_index: The index of this term's initial no-op, or 0 if the member is not the leader or
@@ -90,6 +92,7 @@ class Driver:
         self._syncs = 0
         self._elected: RoleChange | None = None
         self.is_closed = False
+        self.may_rest = False
         self.core = self._make_core(group)
         self._bind()
 
@@ -136,7 +139,7 @@ class Driver:
 
     def start(self) -> None:
         """Start the tick timer."""
-        self._timer = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick)
+        self._schedule_tick()
         self.schedule()
         if self.engine.writer.failure is not None:
             self._on_failed()
@@ -162,10 +165,19 @@ class Driver:
             if not waiter.done():
                 waiter.set_result(None)
 
+    def _schedule_tick(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick)
+
+    def _rest_if_idle(self) -> None:
+        is_alone = self.engine.journal.is_sole_copy and len(self.core.config.members) == 1
+        if is_alone and self._timer is not None and not self.storage.is_busy:
+            self._timer.cancel()
+            self._timer = None
+
     def _tick(self) -> None:
         if self.is_closed:
             return
-        self._timer = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick)
+        self._schedule_tick()
         if self._world.liveness is not None:
             self._world.liveness.alive()
         self._report_appended()
@@ -186,6 +198,8 @@ class Driver:
             self._end_transfer()
         self._pump()
         self._apply_loop.run()  # a delay or a fail point may have paused it
+        if self.may_rest:
+            self._rest_if_idle()
 
     def schedule(self) -> None:
         """Process the core's output in the next loop iteration."""
@@ -295,6 +309,8 @@ class Driver:
         self._scheduled = False
         if self.is_closed:
             return
+        if self.may_rest and self._timer is None:
+            self._schedule_tick()
         self._report_appended()
         if self.core.wanted > self.core.applied and not self.storage.is_busy:
             self._report_applied()
