@@ -112,6 +112,9 @@ class AsyncMongoMockClient(stand_ins.original(AsyncIOMotorClient)):  # type: ign
             self.delegate = mock_mongo_client
         self._any_loop = _AnyLoop(mock_io_loop or self._io_loop)
 
+    def close(self) -> None:
+        """Do nothing. Motor's `close` is a read-only property, which a test could not patch."""
+
     @property
     def io_loop(self) -> Any:
         return asyncio._get_running_loop() or self._any_loop  # noqa: SLF001

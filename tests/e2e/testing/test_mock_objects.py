@@ -247,6 +247,10 @@ def test_a_method_of_motor_s_collections_can_be_patched(motor) -> None:
     with mock.patch.object(motor.AsyncMongoMockCollection, "find_one", mock.AsyncMock()) as find:
         asyncio.run(orders.find_one())
     find.assert_awaited_once()
+    client = orders.database.client
+    with mock.patch.object(client, "close") as close:
+        client.close()
+    close.assert_called_once()
 
 
 # -- intended differences --------------------------------------------------------------------------
@@ -271,6 +275,13 @@ def is_patched_with_other_options(db) -> bool:
         return db.get_collection("orders", read_preference=ReadPreference.NEAREST).drop is drop
 
 
+def motor_calls_the_patched_sync_class(mocks) -> bool:
+    orders = import_module(MOTOR[mocks.__name__]).AsyncMongoMockClient().shop.orders
+    with mock.patch.object(mocks.Collection, "drop") as drop:
+        asyncio.run(orders.drop())
+    return drop.called
+
+
 @pytest.mark.parametrize(
     ("expression", "on_mongomock", "on_psdb"),
     [
@@ -281,6 +292,7 @@ def is_patched_with_other_options(db) -> bool:
         ("client.get_database('shop', aware).codec_options.tz_aware", False, True),
         ("client.get_database('shop', aware) is db", True, False),
         ("is_patched_with_other_options(db)", False, True),
+        ("motor_calls_the_patched_sync_class(mocks)", True, False),
         ("mocks.MongoClient(no_such_option=1).port", 27017, "ConfigurationError"),
         ("version_after(mocks, '5.0.5')", "5.0.5", "7.0.0"),
     ],

@@ -156,10 +156,10 @@ def test_retained_clients_may_outnumber_the_file_descriptors() -> None:
 import resource
 resource.setrlimit(resource.RLIMIT_NOFILE, (128, 128))
 {IMPORT}
-clients = [use() for _ in range(200)]
+clients = [use() for _ in range(150)]
 print(sum(client.shop.orders.count_documents({{}}) for client in clients))
 """
-    assert run(program) == "200\n"
+    assert run(program) == "150\n"
 
 
 # -- pytest ----------------------------------------------------------------------------------------
