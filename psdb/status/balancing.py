@@ -15,7 +15,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 
 COLLECTIONS_MAX: Final = 50
-"""Each collection's status costs a request to every shard."""
+"""The limit for a server that reports one collection at a time, and asks every shard for each."""
 _RANGES_MAX: Final = 5
 """The blocked ranges that are listed for one collection or shard."""
 _VIOLATIONS: Final = {
@@ -37,12 +37,18 @@ _NOTHING_TO_REPORT: Final = (
 
 
 def report(
-    client: MongoClient[Document], namespaces: list[str], shards: Iterable[ServerGroup]
+    client: MongoClient[Document],
+    namespaces: list[str],
+    shards: Iterable[ServerGroup],
+    *,
+    with_moves: bool = True,
 ) -> Document:
     """Return the balancer's state.
 
     `enabled` is None if it is unknown. `pending` is running or remaining work, and `problems` is
-    what needs an operator. Raises ConnectionFailure if the router does not respond.
+    what needs an operator. A caller that already has the entries of `currentOp` passes them to
+    `running_moves` instead of asking for `with_moves`. Raises ConnectionFailure if the router does
+    not respond.
     """
     found: Document = {"enabled": None, "pending": [], "problems": []}
     if status := _ask(client, found, "balancerStatus", 1):
@@ -50,15 +56,13 @@ def report(
         found["problems"] += status.get("warnings", [])
     else:
         return found
-    moves = _ask(client, found, "currentOp", 1, desc={"$in": _MOVES})
-    found["pending"] += map(_move, moves.get("inprog", ()))
-    for ns in namespaces[:COLLECTIONS_MAX]:
-        reply = _ask(client, found, "balancerCollectionStatus", ns)
+    if with_moves:
+        moves = _ask(client, found, "currentOp", 1, desc={"$in": _MOVES})
+        found["pending"] += running_moves(moves.get("inprog", ()))
+    for reply in _collection_statuses(client, found, namespaces):
         if violation := reply.get("firstComplianceViolation"):
-            found["pending"].append(f"{ns}: {_VIOLATIONS.get(violation, violation)}")
+            found["pending"].append(f"{reply['ns']}: {_VIOLATIONS.get(violation, violation)}")
         found["problems"] += _blocked(reply)
-    if (unchecked := len(namespaces) - COLLECTIONS_MAX) > 0:
-        found["pending"].append(f"{unchecked} more collections were not checked")
     for shard in shards:
         if shard.draining and (reply := _ask(client, found, "shardDrainingStatus", shard.name)):
             found["pending"].append(f"{shard.name}: {_drain(reply)}")
@@ -67,6 +71,25 @@ def report(
                 found["problems"].append(f"{shard.name}: run movePrimary for, or drop: {databases}")
     found["problems"] = list(dict.fromkeys(found["problems"]))  # a drain repeats its collections'
     return found
+
+
+def _collection_statuses(
+    client: MongoClient[Document], found: Document, namespaces: list[str]
+) -> list[Document]:
+    """Ask for all collections at once. MongoDB and version 0.10.0 refuse that."""
+    if not namespaces:
+        return []
+    try:
+        return list(client.admin.command("psdbBalancerStatus", "")["collections"])
+    except OperationFailure as error:
+        if error.timeout:
+            raise
+    if (unchecked := len(namespaces) - COLLECTIONS_MAX) > 0:
+        found["pending"].append(f"{unchecked} more collections were not checked")
+    return [
+        {"ns": ns} | _ask(client, found, "balancerCollectionStatus", ns)
+        for ns in namespaces[:COLLECTIONS_MAX]
+    ]
 
 
 def _ask(
@@ -85,10 +108,16 @@ def _ask(
         return {}
 
 
+def running_moves(entries: Iterable[Document]) -> list[str]:
+    """Describe the entries of `currentOp` that move data, with their progress."""
+    return [_move(row) for row in entries if row.get("desc") in _MOVES]
+
+
 def _move(row: Document) -> str:
-    """Describe an entry of `currentOp` that moves data, with its progress."""
-    command = row["command"]
-    if row["desc"] == "MoveChunk":
+    command = row.get("command", {})
+    if not ({"range", "to"} & command.keys() or "provenance" in row):  # it is truncated
+        text = "data is moving to another shard"
+    elif row["desc"] == "MoveChunk":
         low, high = (bound(command["range"][side]) for side in ("min", "max"))
         text = f"moving the range from {low} up to {high} to {command['toShard']}"
     elif row["desc"] == "MovePrimaryCoordinator":
@@ -117,7 +146,7 @@ def _blocked(reply: Document) -> list[str]:
         for row in rows[:_RANGES_MAX]
     ]
     if len(rows) > _RANGES_MAX:
-        lines.append(f"{len(rows) - _RANGES_MAX} more ranges cannot move")
+        lines.append(f"At least {len(rows) - _RANGES_MAX} more ranges cannot move")
     return lines
 
 

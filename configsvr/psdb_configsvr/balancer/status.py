@@ -5,8 +5,17 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import yield_point
 from psdb_configsvr.balancer.loop import Balancer, exemption, survey
-from psdb_configsvr.balancer.policy import DRAINING, IMBALANCE, KINDS, ZONE, Violation, violations
+from psdb_configsvr.balancer.policy import (
+    DRAINING,
+    IMBALANCE,
+    KINDS,
+    ZONE,
+    Shards,
+    Violation,
+    violations,
+)
 from psdb_configsvr.balancer.setbacks import JUMBO
 from psdb_configsvr.catalog import chunks
 
@@ -20,7 +29,24 @@ async def of_collection(balancer: Balancer, ns: str) -> Document:
     store = balancer.cluster.store
     chunks.map_of(store, ns)  # fail before the shards are asked
     shards = await survey(balancer.cluster)
-    row = chunks.map_of(store, ns).row
+    return _compliance(balancer, chunks.map_of(store, ns).row, shards)
+
+
+async def of_cluster(balancer: Balancer) -> Document:
+    """Return the status of each collection that has work left, from one survey of the shards."""
+    store = balancer.cluster.store
+    shards = await survey(balancer.cluster)
+    found = []
+    for ns in [row["_id"] for row in store.documents("collections")]:
+        if (row := store.find("collections", ns)) is not None and chunks.is_sharded(row):
+            reply = _compliance(balancer, row, shards)
+            if not reply["balancerCompliant"] or "blocked" in reply:
+                found.append({"ns": ns, **reply})
+        await yield_point()
+    return {"collections": found}
+
+
+def _compliance(balancer: Balancer, row: Document, shards: Shards) -> Document:
     placement, pause = balancer.placement_of(row), _pause(balancer, row)
     found = list(violations(placement, shards, balancer.setbacks))
     crossing = map(placement.chunk_map.at, placement.zones.crossed_bounds())
@@ -33,7 +59,7 @@ async def of_collection(balancer: Balancer, ns: str) -> Document:
     unmet = [each for each in found if each.kind != IMBALANCE or each.reason != JUMBO]
     if unmet:
         reply |= {"balancerCompliant": False, "firstComplianceViolation": unmet[0].kind}
-    return reply | _blocked([(ns, each, pause) for each in found])
+    return reply | _blocked([(row["_id"], each, pause) for each in found])
 
 
 async def of_draining(balancer: Balancer, shard: str) -> Document:

@@ -8,7 +8,7 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
-from psdb_configsvr.balancer.status import of_collection
+from psdb_configsvr.balancer.status import of_cluster, of_collection
 from psdb_configsvr.catalog import chunks
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.member import ConfigMember
@@ -57,6 +57,13 @@ async def collection_status(request: Request[ConfigMember]) -> Reply:
     """Report whether a collection is balanced, and otherwise what is left and why."""
     split_namespace(str(request.target))
     return await of_collection(request.node.balancer, str(request.target))
+
+
+async def monitored_status(request: Request[ConfigMember]) -> Reply:
+    """Like `collection_status`. The empty namespace stands for all sharded collections."""
+    if request.target:
+        return await collection_status(request)
+    return await of_cluster(request.node.balancer)
 
 
 async def configure(request: Request[ConfigMember]) -> Reply:
@@ -110,6 +117,6 @@ COMMANDS = (
     bind("balancerStatus", status),
     bind("balancerStop", stop),
     bind("configureCollectionBalancing", configure),
-    bind("psdbBalancerStatus", collection_status),
+    bind("psdbBalancerStatus", monitored_status),
     bind("setAllowMigrations", allow_migrations),
 )
