@@ -175,6 +175,7 @@ class MigrationSource(SectionHolder):
             await self.wait_for_writers(_WRITERS_SECONDS)
             if self.context.sharding.ownership(self.ns) is not part.own:
                 self._check()
+            self.op.check()  # the last point at which `killOp` aborts the migration
 
     async def hand_over(self) -> None:
         """Send the last changes, commit on the config server and apply the new ownership.
