@@ -288,7 +288,8 @@ def _no_primary(
         is_withdrawn = electable[host].state == states.RECOVERING
         command = "db.adminCommand({replSetMaintenance: false})" if is_withdrawn else "rs.freeze(0)"
     else:
-        cause = "a majority answers, but no primary is known"
+        # A member that has just stopped counts as present until its heartbeat times out.
+        cause = "no primary is known"
         remedy = "Wait for the election. If none succeeds, start any absent member, and check that "
         remedy += "the members reach each other in both directions"
     return Finding(Kind.NO_PRIMARY, config.name, cause, remedy, ERROR, command, host)
