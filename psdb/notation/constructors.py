@@ -61,7 +61,7 @@ def _date(parse: Callable[[str], int], *parts: Any) -> datetime | DatetimeMS:
 def _iso_date(*parts: Any) -> datetime | DatetimeMS:
     if len(parts) > 1:
         raise TypeError
-    return _date(dates.parse_iso, *parts)
+    return _date(partial(dates.parse_iso, carries=False), *parts)
 
 
 def _binary(data: bytes, subtype: int = 0) -> bytes:

@@ -1,12 +1,13 @@
 """JavaScript's dates, as milliseconds since 1970. Each function gives mongosh's value, or raises.
 
 mongosh finds a date in almost any text, and so must a script. A date in a data file or a command
-must have one of the layouts below, so that no part of it is ignored.
+must have one of the layouts below, so that no part of it is ignored, and a day that its month has.
 """
 
 from __future__ import annotations
 
 import re
+from calendar import monthrange
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
@@ -98,17 +99,25 @@ def parse(text: str) -> int:
     layouts = (_STANDARD, *_INFORMAL)
     if any(re.fullmatch(layout, text, re.ASCII | re.IGNORECASE) for layout in layouts):
         with suppress(InvalidDateError):
-            return parse_any(text)
+            return _parse_existing(text)
     raise _unreadable(text)
 
 
-def parse_iso(text: str) -> int:
-    """`ISODate(text)`. Without an offset the time is in UTC."""
+def _parse_existing(text: str) -> int:
+    """Like `parse_any`, which takes 31 February for a day in March."""
+    year, month, day, *_ = fields_of(text)
+    if day > (days := monthrange(2000 + year % 400, month)[1]):
+        raise ValueError(f"the date does not exist: month {month} of {year} has {days} days")
+    return parse_any(text)
+
+
+def parse_iso(text: str, *, carries: bool = True) -> int:
+    """`ISODate(text)`, in UTC without an offset. `carries` allows a day beyond its month's last."""
     found = re.fullmatch(_ISO, text, re.ASCII) or re.fullmatch(_STANDARD, text, re.ASCII)
     if found:
         parts = _ISO_DEFAULTS | {name: part for name, part in found.groupdict().items() if part}
         with suppress(InvalidDateError):
-            return parse_any(_ISO_TEXT.format_map(parts))
+            return (parse_any if carries else _parse_existing)(_ISO_TEXT.format_map(parts))
     raise _unreadable(text)
 
 
