@@ -12,7 +12,9 @@ from psdb.dashboard.admin import (
     definitions,
     gridfs_files,
     namespaces,
+    pipeline_output,
     search_indexes,
+    undo_advice,
 )
 from psdb.dashboard.data import (
     browse,
@@ -51,15 +53,24 @@ def describe_session(session: Session, _request: Document) -> Document:
 
 
 def stop_operation(session: Session, request: Document) -> Document:
-    """Kill the `parts` of a running request, each of which has a `server` and an `opid`."""
+    """End the running work that has one of the request's `parts`, unless it has ended."""
     if session.write_refusal:
         raise BadRequestError(session.write_refusal)
-    parts = [(str(part["server"]), part["opid"]) for part in request["parts"]]
-    if not parts or not all(type(opid) in (int, str) for _, opid in parts):
-        raise BadRequestError("an operation id is required")
-    for server, opid in parts:
-        session.monitor.command_on(server, {"killOp": 1, "op": opid})
-    return {}
+    parts = set(map(str, request["parts"]))
+    work = next((one for one in session.monitor.work if parts.intersection(one.parts)), None)
+    if work is None:
+        raise BadRequestError("the operation had already ended")
+    if isinstance(way := work.way_to_stop(), str):
+        raise BadRequestError(way)
+    for step in way:
+        session.monitor.command_on(step.server, step.command)
+    return {"remark": work.remark}
+
+
+def apply_change(name: str, session: Session, request: Document) -> Document:
+    """Run one of `EDIT_CALLS`, if its consequences are still those that the user has confirmed."""
+    consequences.check(name, session, request)
+    return EDIT_CALLS[name](session, request)
 
 
 def seconds_for(name: str) -> float:
@@ -91,6 +102,8 @@ CALLS: Final[dict[str, Call]] = {
     "session": describe_session,
     "stages": query_help.stages,
     "stop": stop_operation,
+    "storedDocument": editing.load_for_display,
+    "undoAdvice": undo_advice.advise,
     "value": editing.load_value,
 }
 EDIT_CALLS: Final[dict[str, Call]] = {
@@ -112,9 +125,11 @@ EDIT_CALLS: Final[dict[str, Call]] = {
     "dropUser": accounts.drop_user,
     "hideIndex": collection_info.hide_index,
     "insert": editing.insert,
+    "previewDelete": bulk.preview_delete,
     "previewUpdate": bulk.preview_update,
     "renameCollection": namespaces.rename_collection,
     "replace": editing.replace,
+    "runPipeline": pipeline_output.run,
     "setValidator": definitions.set_validator,
     "setValue": editing.set_value,
     "setView": definitions.set_view,

@@ -14,11 +14,18 @@ from psdb_server.auth.pipeline_rules import SOURCE_STAGES
 
 _REFUSAL: Final = re.compile(r"not authorized on (\S+) to execute command \{ (\w+):")
 _FIRST_STAGE: Final = re.compile(r"pipeline: \[ \{ (\$\w+):")
+_NO_MEMBER: Final = re.compile(
+    r'host matching read preference \{ ?mode: "(\w+)".*? for set ([^\s,]+)'
+)
 _NO_PRIMARY: Final = ('No replica set members match selector "Primary()"', "No primary available")
 
 
 class BadRequestError(Exception):
     """An API call is invalid or not permitted. The message is shown to the user."""
+
+
+class WritingQueryError(BadRequestError):
+    """A call that only reads was given a pipeline that writes. The page may offer to run it."""
 
 
 class IncompleteChangeError(Exception):
@@ -31,6 +38,18 @@ class IncompleteChangeError(Exception):
     def __init__(self, message: str, **fields: str) -> None:
         super().__init__(message)
         self.fields = fields
+
+
+class OutdatedError(Exception):
+    """The subject of a change is no longer what the page has shown. Nothing was changed.
+
+    Attributes:
+        asks_again: The dialog can show the current state, and ask again.
+    """
+
+    def __init__(self, message: str, *, asks_again: bool = True) -> None:
+        super().__init__(message)
+        self.asks_again = asks_again
 
 
 class LoginRequiredError(Exception):
@@ -59,6 +78,9 @@ def describe_failure(error: PyMongoError) -> str:
         stage = _FIRST_STAGE.search(str(error))
         action = stage[1] if stage and stage[1] in SOURCE_STAGES else refusal[2]
         return f"this user is not authorized to run {action} on {refusal[1]}"
+    if missing := _NO_MEMBER.search(str(error)):
+        lack = "has no primary" if missing[1] == "primary" else "has no member that answers"
+        return f"the replica set {missing[2]} {lack}"
     if error.timeout and not isinstance(error, ServerSelectionTimeoutError):
         return "no answer within the time limit"
     if str(error).startswith(_NO_PRIMARY):

@@ -111,14 +111,21 @@ class Sessions:
         self._own_reads = OwnReadCounter()  # shared, because a server counts those of all sessions
         monitor = ClusterMonitor(seeds, options, self._own_reads)
         restart = "" if may_write else f"restart it with {write_flag}, and "
-        refusal = f"this dashboard is read-only; {restart}open the editing URL"
-        self._visitor = Session(monitor, refusal)
+        self._visitor = Session(
+            monitor, f"this dashboard is read-only; {restart}open the editing URL"
+        )
+        refusal = f"without a login, the dashboard must be started with {write_flag} for that"
         self._editor = Session(monitor, "" if may_write else refusal, may_edit=True)
         self._logins: dict[str, _Login] = {}
         self._reasons: dict[str, str] = {}
         self._lock = threading.Lock()
         self._stopping = threading.Event()
         threading.Thread(target=self._run, name="sessions", daemon=True).start()
+
+    @property
+    def outage(self) -> str:
+        """See `ClusterMonitor.outage`. A visitor learns it before logging in."""
+        return self._visitor.monitor.outage
 
     def find(self, token: str, edit_token: str = "") -> Session:
         """Return a request's session. Raises LoginRequiredError or TokenRequiredError."""
@@ -154,7 +161,7 @@ class Sessions:
         try:
             self._authenticate(options)
         except PyMongoError as error:
-            raise BadRequestError(describe_failure(error)) from None
+            raise BadRequestError(self.outage or describe_failure(error)) from None
         token, now = self._secrets(32).hex(), self._clock()
         monitor = ClusterMonitor(self._seeds, options, self._own_reads)
         session = Session(monitor, "", options["username"], options["authSource"], may_edit=True)

@@ -19,14 +19,16 @@ from bson.errors import BSONError
 from pymongo.errors import ConnectionFailure, PyMongoError
 
 from psdb.dashboard import changes
-from psdb.dashboard.api import CALLS, DOWNLOADS, EDIT_CALLS, UPLOADS, seconds_for
+from psdb.dashboard.api import CALLS, DOWNLOADS, EDIT_CALLS, UPLOADS, apply_change, seconds_for
 from psdb.dashboard.data import files
 from psdb.dashboard.errors import (
     BadRequestError,
     IncompleteChangeError,
     LoginRequiredError,
+    OutdatedError,
     ReadOnlyError,
     TokenRequiredError,
+    WritingQueryError,
     describe_failure,
     is_refusal,
 )
@@ -168,7 +170,7 @@ class _Handler(BaseHTTPRequestHandler):
                 self._send_json(CALLS[name](session, request))
         elif name in EDIT_CALLS:
             with changes.reporting():
-                self._send_json(EDIT_CALLS[name](self._editing_session(), request))
+                self._send_json(apply_change(name, self._editing_session(), request))
         else:
             self._send_error(HTTPStatus.NOT_FOUND, "unknown API call")
 
@@ -217,6 +219,12 @@ class _Handler(BaseHTTPRequestHandler):
             self._send_error(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, str(error))
         except IncompleteChangeError as error:
             self._send_error(HTTPStatus.CONFLICT, str(error), mayHaveChanged=True, **error.fields)
+        except OutdatedError as error:
+            self._send_error(
+                HTTPStatus.CONFLICT, str(error), isStale=True, asksAgain=error.asks_again
+            )
+        except WritingQueryError as error:
+            self._send_error(HTTPStatus.BAD_REQUEST, str(error), writes=True)
         except (BadRequestError, TransferError) as error:
             self._send_error(HTTPStatus.BAD_REQUEST, str(error))
         except ConnectionFailure as error:
@@ -234,7 +242,8 @@ class _Handler(BaseHTTPRequestHandler):
             self._send_error(HTTPStatus.BAD_REQUEST, f"the request is invalid: {error}")
 
     def _send_login_required(self, reason: str) -> None:
-        self._send_error(HTTPStatus.UNAUTHORIZED, reason or "log in first", reason=reason)
+        fields = {"reason": reason, "outage": self.server.sessions.outage}
+        self._send_error(HTTPStatus.UNAUTHORIZED, reason or "log in first", **fields)
 
     def _token(self) -> str:
         # SimpleCookie would discard the whole header if another application's cookie is malformed.

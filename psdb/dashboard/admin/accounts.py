@@ -15,6 +15,7 @@ from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.queries import database_of, exact, new_name, parse_field, required_text
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session, connection_status
+from psdb.dashboard.versions import check_version, versioned
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 
@@ -43,20 +44,24 @@ def list_accounts(session: Session, _request: Document) -> Document:
     has_all_roles = defining is not None and set(with_roles) == names
     return {
         "users": [{"name": one["user"], "db": one["db"], "roles": one["roles"]} for one in users],
-        "roles": [
-            {
-                "name": one["role"],
-                "db": one["db"],
-                "roles": one["roles"],
-                "privileges": format_value(exact(one["privileges"]), ""),
-            }
-            for one in roles
-        ],
+        "roles": list(map(_role_row, roles)),
         "gaps": {
             "users": [_partial("other users", listed)] if everyone is None else [],
             "roles": [] if has_all_roles else [_partial("roles", with_roles)],
         },
     }
+
+
+def _role_row(role: Document) -> Document:
+    privileges = format_value(exact(role["privileges"]), "")
+    row = {"name": role["role"], "db": role["db"], "roles": role["roles"], "privileges": privileges}
+    return versioned(row)
+
+
+def _check_role(session: Session, request: Document) -> None:
+    query = {"rolesInfo": required_text(request, "name"), "showPrivileges": True}
+    if (roles := read_if_authorized(database_of(session, request), query, "roles")) is not None:
+        check_version(request, next(map(_role_row, roles), None), "the role")
 
 
 def _partial(noun: str, databases: list[str]) -> str:
@@ -89,6 +94,8 @@ def create_user(session: Session, request: Document) -> Document:
     new_name(request, "db")
     new_name(request, "name")
     arguments = {**_password(request), "roles": roles_in(request, "roles", new_name)}
+    if "pwd" not in arguments and request["db"] != "$external":
+        raise BadRequestError("password: a value is required, except for a user of $external")
     return _run(session, request, "createUser", arguments)
 
 
@@ -133,10 +140,12 @@ def create_role(session: Session, request: Document) -> Document:
 
 
 def update_role(session: Session, request: Document) -> Document:
+    _check_role(session, request)
     return _run(session, request, "updateRole", _role_definition(request))
 
 
 def drop_role(session: Session, request: Document) -> Document:
+    _check_role(session, request)
     return _run(session, request, "dropRole", {})
 
 

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
 from bson.timestamp import Timestamp
-from pymongo.errors import WriteError
+from pymongo import DeleteMany, UpdateMany
+from pymongo.errors import BulkWriteError
 
 from psdb.dashboard import changes
-from psdb.dashboard.admin.before_images import BeforeImages
+from psdb.dashboard.admin.matches import Matches, summarize
+from psdb.dashboard.data.collection_info import list_collections
 from psdb.dashboard.data.display import display_text
 from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.queries import Query, collection_of, exact, parse_collation, parse_field
-from psdb.dashboard.errors import BadRequestError, describe_failure
+from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
+from psdb.dashboard.versions import check_basis
+from psdb.transfer.importing.rejections import describe_rejection
 from psdb.transfer.raw_documents import encode_document
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
@@ -42,7 +44,7 @@ def _selection(session: Session, request: Document) -> Query:
     return Query(collection_of(session, request), condition, {}, {}, None, parse_collation(request))
 
 
-def _update(request: Document) -> tuple[Any, list[Document] | None]:
+def _update(request: Document) -> tuple[Any, list[Any] | None]:
     is_pipeline = str(request.get("update") or "").lstrip().startswith("[")
     update = parse_field(request, "update", list if is_pipeline else dict, None)
     if not update or not (is_pipeline or all(name.startswith("$") for name in update)):
@@ -61,12 +63,20 @@ def preview_update(session: Session, request: Document) -> Document:
         apply = partial(_apply_pipeline, query, update)
     else:
         apply = partial(_apply_operators, query, update, array_filters)
+    count, basis = summarize(query)
     pairs = []
     for before in map(bson_codec.decode, query.results(limit=_PREVIEW_DOCUMENTS)):
         after = apply(before)
         same = {n for n in before.keys() & after.keys() if order.identical(before[n], after[n])}
         pairs.append([display_text(_without(one, same - {"_id"})) for one in (before, after)])
-    return {"count": query.count(), "changes": pairs}
+    return {"count": count, "basis": basis, "changes": pairs}
+
+
+def preview_delete(session: Session, request: Document) -> Document:
+    query = _selection(session, request)
+    count, basis = summarize(query)
+    first = map(bson_codec.decode, query.results(limit=_PREVIEW_DOCUMENTS))
+    return {"count": count, "basis": basis, "documents": list(map(display_text, first))}
 
 
 def _without(document: Document, names: set[str]) -> Document:
@@ -99,33 +109,43 @@ def _apply_operators(
 def update_many(session: Session, request: Document) -> Document:
     query = _selection(session, request)
     update, array_filters = _update(request)
-    with _reporting(query, "updated"):
-        result = query.collection.update_many(
-            query.filter, update, array_filters=array_filters, collation=query.collation
-        )
-    return {"matched": result.matched_count, "modified": result.modified_count}
+    matches = _confirmed_matches(query, request)
+    entries = list_collections(query.collection.database, {"name": query.collection.name})
+    # An update of a time series can select only by its metadata.
+    is_series = any(entry["type"] == "timeseries" for entry in entries)
+    statements = [
+        UpdateMany(condition, update, array_filters=array_filters, collation=query.collation)
+        for condition in ([query.filter] if is_series else matches.filters())
+    ]
+    result = _run(query, statements, matches, "updated")
+    return {"matched": result.get("nMatched", 0), "modified": result.get("nModified", 0)}
 
 
 def delete_many(session: Session, request: Document) -> Document:
     query = _selection(session, request)
-    with _reporting(query, "deleted"):
-        result = query.collection.delete_many(query.filter, collation=query.collation)
-    return {"deleted": result.deleted_count}
+    matches = _confirmed_matches(query, request)
+    statements = [DeleteMany(one, collation=query.collation) for one in matches.filters()]
+    return {"deleted": _run(query, statements, matches, "deleted").get("nRemoved", 0)}
 
 
-@contextmanager
-def _reporting(query: Query, verb: str) -> Iterator[None]:
+def _confirmed_matches(query: Query, request: Document) -> Matches:
+    matches = Matches(query)
+    check_basis(request, matches.basis)
+    return matches
+
+
+def _run(query: Query, statements: list[Any], matches: Matches, verb: str) -> Document:
     """Add to a write error the document that caused it, and those that were changed before it."""
-    before = BeforeImages(query)
     try:
-        yield
-    except WriteError as error:
-        reason, info = describe_failure(error), (error.details or {}).get("errInfo", {})
+        return query.collection.bulk_write(statements).bulk_api_result if statements else {}
+    except BulkWriteError as error:
+        failure = (error.details["writeErrors"] or error.details["writeConcernErrors"])[0]
+        reason, info = describe_rejection(failure), failure.get("errInfo", {})
         if "failingDocumentId" in info:
             reason = f"_id {format_value(exact(info['failingDocumentId']))}: {reason}"
         if changes.leaves_outcome_open(error):
             unknown = f"It is unknown how many documents were {verb}."
             raise changes.incomplete(reason, unknown) from None
-        if made := before.describe_changes(verb):
+        if made := matches.describe_changes(verb):
             raise changes.incomplete(reason, made) from None
         raise BadRequestError(f"{reason}. No document was {verb}.") from None

@@ -1,39 +1,106 @@
-"""The API call that names what else a change affects, for its confirmation."""
+"""What a change deletes and what else it affects: for its confirmation, and again before it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Any, Final
 
 from bson import DatetimeMS
+from pymongo.database import Database
 
 from psdb.dashboard.admin.accounts import list_accounts, read_if_authorized, roles_in
-from psdb.dashboard.admin.namespaces import sources_of
+from psdb.dashboard.admin.matches import summarize
+from psdb.dashboard.admin.namespaces import describe_database, sources_of
+from psdb.dashboard.admin.pipeline_output import output_of
 from psdb.dashboard.data.availability import read_part
+from psdb.dashboard.data.collection_info import list_collections
 from psdb.dashboard.data.queries import (
+    Query,
     collection_of,
     database_of,
-    exact,
     parse_field,
     query_of,
     required_text,
 )
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session, connection_status
+from psdb.dashboard.versions import check_basis, version_of
 from psdb.transfer.errors import listing
 from psdb_base.documents.values import Document
-from psdb_query.stages.namespaces import foreign_names
 
 _NAMES_MAX: Final = 20
+_MERGE_EFFECTS: Final = {
+    "fail": "$merge adds to the documents of",
+    "keepExisting": "$merge adds to the documents of",
+    "merge": "$merge can overwrite fields in any of the documents of",
+    "replace": "$merge can replace any of the documents of",
+}
 _LOCKOUT: Final = "You will no longer be able to manage users, or to undo this."
 
 
 def describe(session: Session, request: Document) -> Document:
-    """Return sentences on what depends on the subject of the call named in `change`."""
-    find = _FINDERS.get(str(request.get("change")))
-    if find is None:
-        raise BadRequestError(f"change: expected one of {', '.join(_FINDERS)}")
-    return {"consequences": find(session, request)}
+    """Return what the call named in `change` would do, with the `basis` that `check` compares.
+
+    `loss` says what it deletes, if it is a drop, and `consequences` what else it affects.
+    """
+    change = str(request.get("change"))
+    if change not in _FINDERS.keys() | _LOSSES.keys():
+        raise BadRequestError(f"change: expected one of {', '.join(_FINDERS | _LOSSES)}")
+    loss, identity = _LOSSES[change](session, request) if change in _LOSSES else ("", None)
+    found = _FINDERS[change](session, request) if change in _FINDERS else []
+    return {"loss": loss, "consequences": found, "basis": version_of((loss, identity, found))}
+
+
+def check(change: str, session: Session, request: Document) -> None:
+    """Raise OutdatedError if the confirmation of a change would now show something else."""
+    if "basis" in request and change in _FINDERS.keys() | _LOSSES.keys():
+        check_basis(request, describe(session, request | {"change": change})["basis"])
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'s' * (count != 1)}"
+
+
+def _identities(database: Database[Document], condition: Document) -> list[Any]:
+    """Return what distinguishes collections from later ones with the same names."""
+    entries = list_collections(database, condition)
+    return sorted((one["name"], repr(one.get("info", {}).get("uuid"))) for one in entries)
+
+
+def _lost_collection(session: Session, request: Document) -> tuple[str, Any]:
+    query = Query(collection_of(session, request), {}, {}, {}, None)
+    database, own = query.collection.database, {"name": query.collection.name}
+    if any(entry["type"] == "view" for entry in list_collections(database, own)):
+        return "This deletes the view, but none of the documents that it shows.", None
+    loss = f"This deletes {_counted(query.count(), 'document')} and all indexes."
+    return loss, _identities(database, own)
+
+
+def _lost_database(session: Session, request: Document) -> tuple[str, Any]:
+    found = describe_database(session, request)
+    rows = found["collections"]
+    collections = f"{'at least ' * ('gap' in found)}{_counted(len(rows), 'collection')}"
+    documents = "an unknown number of documents"
+    if "gap" not in found and all(row["kind"] == "view" or "count" in row for row in rows):
+        documents = _counted(sum(row.get("count", 0) for row in rows), "document")
+    counts = [(row["name"], row.get("count")) for row in rows]
+    identities = _identities(database_of(session, request), {})
+    return f"This deletes {collections} with {documents}.", (counts, identities)
+
+
+def _lost_bucket(session: Session, request: Document) -> tuple[str, Any]:
+    files = database_of(session, request)[f"{required_text(request, 'bucket')}.files"]
+    count, basis = summarize(Query(files, {}, {}, {}, None))
+    return f"This deletes {_counted(count, 'file')}.", basis
+
+
+def _lost_user(session: Session, request: Document) -> tuple[str, Any]:
+    query = {"usersInfo": required_text(request, "name")}
+    users = read_if_authorized(database_of(session, request), query, "users") or []
+    roles = [role for user in users for role in user["roles"]]
+    with_roles = f", with {_counted(len(roles), 'role')}" if users else ""
+    loss = f"This deletes 1 user of {request['db']}{with_roles}."
+    return loss, (roles, [user.get("userId") for user in users])
 
 
 def _dependents[T](subject: T, uses: Mapping[T, set[T]]) -> set[T]:
@@ -46,7 +113,7 @@ def _dependents[T](subject: T, uses: Mapping[T, set[T]]) -> set[T]:
 
 def _named(noun: str, names: Iterable[str]) -> str:
     names = sorted(names)
-    counted = f"{len(names)} {noun}{'s' * (len(names) != 1)}"
+    counted = _counted(len(names), noun)
     return f"{counted} ({listing(names, _NAMES_MAX)})" if names else counted
 
 
@@ -72,19 +139,26 @@ def _views(session: Session, request: Document, effect: str) -> list[str]:
     return [f"It is read by {_named('view', names)}, which {effect}."] if names else []
 
 
-def _replaced_collection(session: Session, request: Document) -> list[str]:
+def _dropped_bucket(session: Session, request: Document) -> list[str]:
+    return _dropped_collection(session, request | {"collection": f"{request['bucket']}.files"})
+
+
+def _overwritten_documents(session: Session, request: Document) -> list[str]:
     """`$out` deletes the documents that its collection has, even if it has none to write."""
-    query = query_of(session, request, writes=True)
-    stages = [stage for stage in query.pipeline or () if "$out" in stage]
-    if not (names := foreign_names(exact(stages), query.collection.database.name)):
+    if (output := output_of(query_of(session, request, writes=True))) is None:
         return []
-    target = {"db": names[0][0], "collection": names[0][1]}
+    stage, target = output
     collection = collection_of(session, target)
     found = read_part(lambda: {"n": collection.count_documents({})})
     if found.get("n") == 0:
         return []
     count = f"unknown: {found['gap']}" if "gap" in found else f"{found['n']:,}"
-    lost = f"$out deletes all documents of {collection.full_name}. Their number is {count}."
+    effect = "$out deletes all documents of"
+    if "$merge" in stage:
+        spec = stage["$merge"] if isinstance(stage["$merge"], dict) else {}
+        mode = spec.get("whenMatched", "merge")
+        effect = _MERGE_EFFECTS.get(mode if isinstance(mode, str) else "", _MERGE_EFFECTS["merge"])
+    lost = f"{effect} {collection.full_name}. Their number is {count}."
     return [lost, *_changed_source(session, target)]
 
 
@@ -180,13 +254,21 @@ def _key(account: Document, field: str = "role") -> str:
     return f"{account[field]}@{account['db']}"
 
 
+_LOSSES: Final = {
+    "dropBucket": _lost_bucket,
+    "dropCollection": _lost_collection,
+    "dropDatabase": _lost_database,
+    "dropUser": _lost_user,
+}
+"""Each returns a sentence, and what else must stay the same until the change."""
 _FINDERS: Final = {
     "createIndex": _expired_documents,
-    "documents": _replaced_collection,
+    "dropBucket": _dropped_bucket,
     "dropCollection": _dropped_collection,
     "dropRole": _role_holders,
     "dropUser": _own_account,
     "renameCollection": _renamed_collection,
+    "runPipeline": _overwritten_documents,
     "setView": _changed_source,
     "updateRole": _role_holders,
     "updateUser": _own_roles,

@@ -13,6 +13,7 @@ from psdb.dashboard.data.queries import (
     required_text,
 )
 from psdb.dashboard.sessions import Session
+from psdb.dashboard.versions import check_version, versioned
 from psdb_base.documents.values import Document
 
 
@@ -22,12 +23,15 @@ def definition(session: Session, request: Document) -> Document:
     entries = list(collection.database.list_collections(filter={"name": collection.name}))
     options = exact(entries[0]["options"]) if entries else {}
     if "viewOn" in options:
-        return {"viewOn": options["viewOn"], "pipeline": format_value(options["pipeline"], "")}
-    return {
-        "validator": format_value(options["validator"], "") if options.get("validator") else "",
-        "level": options.get("validationLevel", "strict"),
-        "action": options.get("validationAction", "error"),
-    }
+        pipeline = format_value(options["pipeline"], "")
+        return versioned({"viewOn": options["viewOn"], "pipeline": pipeline})
+    return versioned(
+        {
+            "validator": format_value(options["validator"], "") if options.get("validator") else "",
+            "level": options.get("validationLevel", "strict"),
+            "action": options.get("validationAction", "error"),
+        }
+    )
 
 
 def set_validator(session: Session, request: Document) -> Document:
@@ -58,5 +62,6 @@ def _view(request: Document) -> Document:
 
 def _modify(session: Session, request: Document, changes: Document) -> Document:
     collection = collection_of(session, request)
+    check_version(request, definition(session, request), "the definition")
     collection.database.command({"collMod": collection.name, **changes})
     return {}

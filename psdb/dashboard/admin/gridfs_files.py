@@ -17,6 +17,7 @@ from psdb.dashboard.data.editing import document_key, id_of
 from psdb.dashboard.data.queries import Query, database_of, new_name, required_text
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
+from psdb.dashboard.versions import check_version, version_of
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 
@@ -46,14 +47,14 @@ def list_files(session: Session, request: Document) -> Document:
 
 def _file_row(file: Document) -> Document:
     length, uploaded = file.get("length"), file.get("uploadDate")
+    metadata = format_value(file["metadata"]) if "metadata" in file else ""
     return {
         "key": document_key(file),
+        "version": version_of(bson_codec.encode(file)),
         "name": str(file.get("filename") or format_value(file["_id"])),
         "bytes": length if isinstance(length, int) else None,
         "uploaded": int(uploaded) if type(uploaded) is DatetimeMS else None,
-        "metadata": format_value(file["metadata"])[:_METADATA_CHARACTERS]
-        if "metadata" in file
-        else "",
+        "metadata": metadata[:_METADATA_CHARACTERS] + "…" * (len(metadata) > _METADATA_CHARACTERS),
     }
 
 
@@ -83,6 +84,9 @@ def download(session: Session, request: Document, out: BinaryIO) -> None:
 
 
 def delete(session: Session, request: Document) -> Document:
+    files = database_of(session, request)[f"{required_text(request, 'bucket')}.files"]
+    for raw in Query(files, {"_id": {"$eq": id_of(request)}}, {}, {}, None).results():
+        check_version(request, _file_row(bson_codec.decode(raw)), "the file")
     try:
         _bucket(session, request).delete(id_of(request))
     except NoFile:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from psdb.dashboard.data.availability import read_part
 from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.queries import collection_of, exact, new_name, parse_field, required_text
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
+from psdb.dashboard.versions import check_version, versioned
 from psdb_base.documents.values import Document
 
 
@@ -18,16 +22,24 @@ def list_indexes(session: Session, request: Document) -> Document:
         return {"indexes": [], "unavailable": listing["gap"]}
     return {
         "indexes": [
-            {
-                "name": row["name"],
-                "type": row.get("type", "search"),
-                "status": row.get("status"),
-                "message": row.get("message"),
-                "definition": format_value(exact(row.get("latestDefinition", {})), ""),
-            }
+            _identity(row) | {"status": row.get("status"), "message": row.get("message")}
             for row in listing["rows"]
         ]
     }
+
+
+def _identity(row: Mapping[str, Any]) -> Document:
+    definition = format_value(exact(row.get("latestDefinition", {})), "")
+    return versioned(
+        {"name": row["name"], "type": row.get("type", "search"), "definition": definition}
+    )
+
+
+def _unchanged_name(session: Session, request: Document) -> str:
+    name = required_text(request, "name")
+    rows = collection_of(session, request).list_search_indexes(name)
+    check_version(request, next(map(_identity, rows), None), "the search index")
+    return name
 
 
 def create(session: Session, request: Document) -> Document:
@@ -38,13 +50,13 @@ def create(session: Session, request: Document) -> Document:
 
 
 def update(session: Session, request: Document) -> Document:
-    name = required_text(request, "name")
+    name = _unchanged_name(session, request)
     collection_of(session, request).update_search_index(name, _definition(request))
     return {}
 
 
 def drop(session: Session, request: Document) -> Document:
-    collection_of(session, request).drop_search_index(required_text(request, "name"))
+    collection_of(session, request).drop_search_index(_unchanged_name(session, request))
     return {}
 
 

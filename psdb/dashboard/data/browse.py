@@ -9,9 +9,8 @@ from typing import Final
 
 import pymongo
 from bson import json_util
-from pymongo.errors import OperationFailure, PyMongoError
+from pymongo.errors import PyMongoError
 
-from psdb.dashboard import changes
 from psdb.dashboard.data.availability import known_databases, read_listing, read_part, read_parts
 from psdb.dashboard.data.collection_info import user_collections
 from psdb.dashboard.data.display import display_text
@@ -20,7 +19,7 @@ from psdb.dashboard.data.index_advice import advise
 from psdb.dashboard.data.index_review import buildable_keys, review
 from psdb.dashboard.data.plans import problem_of, summarize
 from psdb.dashboard.data.queries import QUERY_MS, Query, exact, query_of
-from psdb.dashboard.errors import describe_failure, is_refusal
+from psdb.dashboard.data.searches import is_search, missing_search_indexes
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -56,13 +55,8 @@ def databases(session: Session, _request: Document) -> Document:
 
 
 def documents(session: Session, request: Document) -> Document:
-    """Return one page of results, with `count` if the total is known without another scan.
-
-    The page sets `readOnly` unless the user pressed Run, so that opening a link never writes.
-    """
-    query = query_of(session, request, writes=not request.get("readOnly"))
-    if query.writes:
-        return _write(query)
+    """Return one page of results, with `count` if the total is known without another scan."""
+    query = query_of(session, request)
     skip = max(0, int(request.get("skip") or 0))
     size = min(max(1, int(request.get("limit") or PAGE_DOCUMENTS)), PAGE_DOCUMENTS_MAX)
     texts: list[str] = []
@@ -76,25 +70,13 @@ def documents(session: Session, request: Document) -> Document:
         texts.append(display_text(document))
         keys.append(document_key(document) if _preserves_id(query) else None)
         total += len(texts[-1])
-    page = {"documents": texts, "keys": keys, "skip": skip, "more": more, "wrote": False}
+    page = {"documents": texts, "keys": keys, "skip": skip, "more": more}
+    page["warnings"] = missing_search_indexes(query)
     if not more and (texts or not skip):
         page["count"] = skip + len(texts)
     elif query.pipeline is None and not (query.filter or query.options):
         page["count"] = query.collection.estimated_document_count()
     return page
-
-
-def _write(query: Query) -> Document:
-    """Run a pipeline that ends with `$out`, which is atomic, or with `$merge`, which is not."""
-    try:
-        with changes.reporting():
-            list(query.results())
-    except OperationFailure as error:
-        if is_refusal(error) or not any("$merge" in stage for stage in query.pipeline or ()):
-            raise
-        unknown = "It is unknown how many documents $merge had written by then."
-        raise changes.incomplete(describe_failure(error), unknown) from None
-    return {"documents": [], "wrote": True}
 
 
 def _preserves_id(query: Query) -> bool:
@@ -135,6 +117,8 @@ def explain(session: Session, request: Document) -> Document:
             raise
         reply, executed = database.command({"explain": command, "verbosity": "queryPlanner"}), False
     summary = summarize(reply, round((clock.monotonic() - began) * 1000))
+    if executed and is_search(query):
+        summary["total"], executed = _measure_search(query)
     for field in ("$clusterTime", "operationTime", "ok", "serverParameters", "serverInfo"):
         reply.pop(field, None)
     command = exact(command)
@@ -142,7 +126,21 @@ def explain(session: Session, request: Document) -> Document:
     return {
         **summary,
         "executed": executed,
+        "isSearch": is_search(query),
+        "warnings": missing_search_indexes(query),
         "advice": review(database, advice),
         "plan": json_util.dumps(reply, json_options=json_util.RELAXED_JSON_OPTIONS),
         "suggestedIndexes": buildable_keys(database, name, command),
     }
+
+
+def _measure_search(query: Query) -> tuple[Document, bool]:
+    """Run a search, which `explain` does not measure. Return its totals and whether it ended."""
+    clock = RealClock()
+    began = clock.monotonic()
+    try:
+        return {"returned": query.count(), "ms": round((clock.monotonic() - began) * 1000)}, True
+    except PyMongoError as error:
+        if not error.timeout:
+            raise
+        return {}, False

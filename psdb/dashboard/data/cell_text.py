@@ -1,12 +1,14 @@
 """Text that is typed over one value, which is read as that value's type.
 
 A table shows most values without their constructor, so `21.50` may be a decimal, a double or, for
-the user, a string. Only the stored value can decide.
+the user, a string. The stored value decides. A null has no type to keep, and a number may not fit
+its type; the values of other documents in the same column then decide.
 """
 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -26,7 +28,13 @@ _QUOTED: Final = re.compile(r"""\s*(?:".*|'.*'\s*)""", re.DOTALL)
 _NOTATION: Final = re.compile(
     r"\s*(?:[{\[/]|(?:new )?[A-Za-z][\w.]*\(|(?:true|false|null|undefined)\s*$)"
 )
+_NUMBER: Final = re.compile(r"\s*-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][-+]?\d+)?\s*")
+_LEADING_ZERO: Final = re.compile(r"\s*[-+]?0\d+(?:\.\d*)?\s*")
+_NUMBER_TYPES: Final = {Decimal128: "decimal", Int64: "long", float: "double", int: "int"}
 _CHANGE_TYPE: Final = 'to store another type, select "Change the type"'
+
+type Column = Callable[[list[str] | None], list[Any]]
+"""Returns other values of a cell's column: those of the named types, or any but null."""
 
 
 class _BareForm(NamedTuple):
@@ -47,15 +55,62 @@ _BARE_FORMS: Final[dict[type, _BareForm]] = {
     Decimal128: _BareForm(Decimal128, "a decimal, such as 21.50"),
     Int64: _BareForm(Int64, "a 64-bit integer"),
     ObjectId: _BareForm(ObjectId, "an ObjectId of 24 hexadecimal digits"),
+    bool: _BareForm(lambda _text: MISSING, "true or false"),  # which are notation
     float: _BareForm(float, "a double, such as 21.5"),
     int: _BareForm(int, "a 32-bit integer"),
 }
 
 
-def read_like(stored: Any, text: str) -> Any:
-    """Return the value of `text` with the type of `stored`, or raise BadRequestError."""
+def read_like(stored: Any, text: str, column: Column = lambda _types: []) -> Any:
+    """Return the value of `text` for a cell that has `stored`, or raise BadRequestError."""
     if text == editable_value(stored):
         return stored
+    if stored is None:
+        return _read_for_null(text, column)
+    try:
+        return _read_as(stored, text)
+    except BadRequestError:
+        if type(stored) in _NUMBER_TYPES and _NUMBER.fullmatch(text):
+            others = [name for kind, name in _NUMBER_TYPES.items() if kind is not type(stored)]
+            if (value := _read_as_any(column(others), text)) is not MISSING:
+                return value
+        raise
+
+
+def read_typed(text: str) -> Any:
+    """Return a value whose notation gives its type."""
+    if _LEADING_ZERO.fullmatch(text):
+        raise BadRequestError(
+            f'a number would lose the leading zero; omit it, or write "{text.strip()}" for a string'
+        )
+    return parse_any(text)
+
+
+def _read_for_null(text: str, column: Column) -> Any:
+    if _QUOTED.fullmatch(text):
+        return _string(text)
+    others = column(None)
+    if (value := _read_as_any(others, text)) is not MISSING:
+        return value
+    if _NOTATION.match(text) or _NUMBER.fullmatch(text):
+        return parse_any(text)
+    if others:
+        return _read_as(others[0], text)  # which says what the column expects
+    return text
+
+
+def _read_as_any(others: list[Any], text: str) -> Any:
+    """Read a text as the most frequent of some values' types that it fits, or return MISSING."""
+    examples = {_type_of(value): value for value in others}
+    for kind, _ in Counter(map(_type_of, others)).most_common():
+        with suppress(BadRequestError):
+            return _read_as(examples[kind], text)
+    return MISSING
+
+
+def _read_as(stored: Any, text: str) -> Any:
+    if type(stored) in _NUMBER_TYPES and _LEADING_ZERO.fullmatch(text):
+        raise BadRequestError(f"a number has no leading zero; {_CHANGE_TYPE}")
     if type(stored) is str:
         return _string(text)
     bare = _BARE_FORMS.get(type(stored))

@@ -39,6 +39,7 @@ _TIME_UNITS: Final = (  # (maximum range in days, bucket unit, label format)
 )
 _DATES: Final = {"$gte": datetime.min.replace(tzinfo=UTC), "$lte": datetime.max.replace(tzinfo=UTC)}
 _CHARTABLE: Final[dict[str, Document]] = {
+    "compound": {"$type": "object"},
     "date": _DATES,
     "day": _DATES,
     "number": {"$gt": -math.inf, "$lt": math.inf},
@@ -53,12 +54,14 @@ def fields(session: Session, request: Document) -> Document:
     """Return the fields that can be charted, from the first documents of the query.
 
     `grouped` says that each result already summarizes a group, so that counting them shows nothing.
+    If the key of the groups has several fields, the first row is that key, with their `paths`.
     """
     query = query_of(session, request)
     kinds: dict[tuple[str, ...], Counter[str]] = {}
     values: dict[tuple[str, ...], set[str]] = {}
     lists = set()
-    for row in query.aggregate({"$limit": SAMPLE}):
+    sample = query.aggregate({"$limit": SAMPLE})
+    for row in sample:
         for path, value, in_list in _leaves(row, ()):
             if in_list:
                 lists.add(path)
@@ -77,7 +80,30 @@ def fields(session: Session, request: Document) -> Document:
         for path, counts in kinds.items()
     ]
     grouped = any(_GROUPING_STAGES & stage.keys() for stage in query.pipeline or ())
-    return {"fields": rows, "grouped": grouped}
+    if grouped and len(paths := _key_paths(query.pipeline or [], sample)) > 1:
+        name = ", ".join(map(field_name, paths))
+        rows.insert(0, {"name": name, "path": [], "paths": paths, "kind": "compound"})
+    return {
+        "fields": rows,
+        "grouped": grouped,
+        "sampled": SAMPLE if len(sample) == SAMPLE else None,
+    }
+
+
+def _key_paths(pipeline: list[Document], sample: list[Document]) -> list[tuple[str, ...]]:
+    """Return the fields of a compound group key: in `_id`, or where a later stage has put them."""
+    keys = [row["_id"] for row in sample if isinstance(row.get("_id"), dict)]
+    if keys:
+        return [("_id", name) for name in dict.fromkeys(name for key in keys for name in key)]
+    copies = {
+        name: None
+        for stage in pipeline
+        for spec in stage.values()
+        if isinstance(spec, dict) and "$group" not in stage
+        for name, value in spec.items()
+        if isinstance(value, str) and value.startswith("$_id.")
+    }
+    return [(name,) for name in copies if any(name in row for row in sample)]
 
 
 def field_name(path: Sequence[str]) -> str:
@@ -112,13 +138,19 @@ def _kind(value: Any) -> str:
 def chart(session: Session, request: Document) -> Document:
     """Return the label and value of each bar, and on a numeric or time axis its `start` and `end`.
 
-    The request has a field's `path` (or its dotted name in `field`) and `kind`. A bar counts
+    The request has a field's `path` (or its dotted name in `field`, or the `paths` of a compound
+    key) and `kind`. A bar counts
     documents, unless `measure` names an accumulator for the field `ofPath` (or `of`). `skipped`
     is the number of values that have no place on the axis.
     """
     query = query_of(session, request)
     kind = request.get("kind") if request.get("kind") in _CHARTABLE else "text"
-    values: Document = {"_id": 0, "x": _value_at(request.get("path") or request["field"])}
+    values: Document = {"_id": 0}
+    if kind == "compound":
+        parts = ({"$ifNull": [_value_at(path), None]} for path in request["paths"])
+        values["x"] = {f"part{at}": part for at, part in enumerate(parts)}
+    else:
+        values["x"] = _value_at(request.get("path") or request["field"])
     accumulator: Document = {"$sum": 1}
     of = request.get("ofPath") or request.get("of")
     if request.get("measure") in _MEASURES and of:
@@ -134,7 +166,8 @@ def chart(session: Session, request: Document) -> Document:
     chartable = {"x": {**_CHARTABLE[str(kind)], "$not": {"$type": "array"}}}
     skipped = query.aggregate(*stages, {"$match": {"$nor": [chartable]}}, {"$count": "n"})
     grouping = _Grouping(query, [*stages, {"$match": chartable}], accumulator)
-    build = {"number": _numbers, "period": _periods, "text": _categories}.get(str(kind), _times)
+    builders = {"compound": _compounds, "number": _numbers, "period": _periods, "text": _categories}
+    build = builders.get(str(kind), _times)
     return {**build(grouping), "skipped": skipped[0]["n"] if skipped else 0}
 
 
@@ -172,12 +205,12 @@ class _Grouping:
             for row in rows
         ]
 
-    def sorted_keys(self) -> list[Any] | None:
+    def sorted_keys(self, limit: int = BARS_MAX) -> list[Any] | None:
         """Return the axis values of a pipeline that sorts a few results, in its order."""
         if not any("$sort" in stage for stage in self._query.pipeline or ()):
             return None
-        rows = self._query.aggregate(*self._stages, {"$limit": BARS_MAX + 1})
-        return [row["x"] for row in rows] if len(rows) <= BARS_MAX else None
+        rows = self._query.aggregate(*self._stages, {"$limit": limit + 1})
+        return [row["x"] for row in rows] if len(rows) <= limit else None
 
     def bounds(self) -> tuple[Any, Any] | None:
         group = {"_id": None, "low": {"$min": "$x"}, "high": {"$max": "$x"}}
@@ -189,9 +222,23 @@ def _categories(grouping: _Grouping) -> Document:
     rows = grouping.by("$x", BARS_MAX + 1, {"value": -1})
     if (keys := grouping.sorted_keys()) is None:
         return _labeled(rows, BARS_MAX, "height")
+    return _labeled(_in_order_of(keys, rows), BARS_MAX, "query")
+
+
+def _in_order_of(keys: list[Any], rows: list[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
     places = {format_value(key): place for place, key in reversed(list(enumerate(keys)))}
-    rows.sort(key=lambda row: places.get(format_value(row[0]), len(keys)))
-    return _labeled(rows, BARS_MAX, "query")
+    return sorted(rows, key=lambda row: places.get(format_value(row[0]), len(keys)))
+
+
+def _compounds(grouping: _Grouping) -> Document:
+    """Return a bar for each combination of values, such as a year and a month."""
+    rows = grouping.by("$x", _TIME_BARS_MAX + 1)
+    rows = _in_order_of(grouping.sorted_keys(_TIME_BARS_MAX) or [], rows)
+    labeled = [
+        (", ".join(one if type(one) is str else format_value(one) for one in key.values()), value)
+        for key, value in rows
+    ]
+    return _labeled(labeled, _TIME_BARS_MAX, "value")
 
 
 def _periods(grouping: _Grouping) -> Document:

@@ -18,6 +18,7 @@ from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.queries import collection_of, exact, new_name, parse_field, required_text
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
+from psdb.dashboard.versions import check_version, version_of, versioned
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 from psdb_base.sharding.shard_keys import KeyPattern
@@ -111,6 +112,7 @@ def indexes(session: Session, request: Document) -> Document:
                     for name, value in spec.items()
                     if name not in ("key", "name", "ns", "v")
                 ],
+                "version": version_of(spec),
                 "hidden": bool(spec.get("hidden")),
                 "shardKey": spec in supporting,
                 "required": spec["name"] == "_id_" or spec in required,
@@ -148,7 +150,10 @@ def drop_index(session: Session, request: Document) -> Document:
     name = required_text(request, "name")
     if name == "*":  # the server would drop every index
         raise BadRequestError("name one index")
-    collection_of(session, request).drop_index(name)
+    collection = collection_of(session, request)
+    specs = [dict(spec) for spec in collection.list_indexes() if spec["name"] == name]
+    check_version(request, next(map(versioned, specs), None), "the index")
+    collection.drop_index(name)
     return {}
 
 

@@ -1,38 +1,43 @@
 """API calls that insert, replace and delete single documents.
 
-The page identifies a document by an opaque key, the BSON of its `_id`. Replacing uses optimistic
-concurrency control, so that an edit never overwrites a change made since the editor was opened.
+The page identifies a document by an opaque key, the BSON of its `_id`. An edit or a deletion
+names the version that it is based on, so it never destroys a change that the user has not seen.
 """
 
 from __future__ import annotations
 
 import base64
-import hashlib
+from functools import partial
 from typing import Any, Final
 
 from pymongo.collection import Collection
 from pymongo.errors import BulkWriteError
 
 from psdb.dashboard import changes
-from psdb.dashboard.data.cell_text import read_like
+from psdb.dashboard.data.availability import read_part
+from psdb.dashboard.data.cell_text import read_like, read_typed
+from psdb.dashboard.data.display import display_text
 from psdb.dashboard.data.document_text import (
     editable_text,
     editable_value,
     format_value,
-    parse_any,
     parse_documents,
 )
 from psdb.dashboard.data.queries import QUERY_MS, collection_of, raw_collection
-from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.errors import BadRequestError, OutdatedError
 from psdb.dashboard.sessions import Session
+from psdb.dashboard.versions import version_of
 from psdb.transfer.importing.rejections import describe_rejection
 from psdb.transfer.raw_documents import encode_document, raw_document
 from psdb.transfer.tables.field_paths import value_at
 from psdb_base.documents.repeated_names import has_repeated_names
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
+from psdb_query.describe import type_name
 
 EDITABLE_BYTES_MAX: Final = 400_000
+_COLUMN_SAMPLE: Final = 100
+_CHANGED: Final = "Another client has changed the document, so it was not deleted. Check it again."
 _CONFLICT: Final = "the document has changed since you opened it; copy your edits and reopen it"
 
 
@@ -49,7 +54,13 @@ def load(session: Session, request: Document) -> Document:
     text = editable_text(raw) if len(raw) <= EDITABLE_BYTES_MAX else None
     if text is None or len(text.encode()) > EDITABLE_BYTES_MAX:
         raise BadRequestError("this document is too large for the editor; use an update command")
-    return {"text": text, "version": _version(raw)}
+    return {"text": text, "version": version_of(raw)}
+
+
+def load_for_display(session: Session, request: Document) -> Document:
+    """Return a whole document as the page displays it, with the version that `delete` requires."""
+    raw = _stored(collection_of(session, request), request)
+    return {"document": display_text(bson_codec.decode(raw)), "version": version_of(raw)}
 
 
 def insert(session: Session, request: Document) -> Document:
@@ -77,7 +88,7 @@ def replace(session: Session, request: Document) -> Document:
         raise BadRequestError("expected one document, { … }")
     (replacement,) = parse_documents(text)
     stored = _stored(collection, request)
-    if _version(stored) != request["version"]:
+    if version_of(stored) != request["version"]:
         raise BadRequestError(_CONFLICT)
     return _replace(collection, request, stored, replacement)
 
@@ -89,13 +100,13 @@ def load_value(session: Session, request: Document) -> Document:
     if len(format_value(parent[name]).encode()) > EDITABLE_BYTES_MAX:
         raise BadRequestError("this value is too large for the editor; use an update command")
     text = editable_value(parent[name])
-    return {"text": text, "version": _version(bson_codec.encode({"": parent[name]}))}
+    return {"text": text, "version": version_of(bson_codec.encode({"": parent[name]}))}
 
 
 def set_value(session: Session, request: Document) -> Document:
     """Replace one value if it still has the given version. Other fields may have changed.
 
-    The value keeps its type, unless the request has `changeType`.
+    The reply has the stored value and its type. See `cell_text` for how that is chosen.
     """
     collection, text = collection_of(session, request), str(request["text"])
     stored = _stored(collection, request)
@@ -103,10 +114,24 @@ def set_value(session: Session, request: Document) -> Document:
     if has_repeated_names(document) or bson_codec.encode(document) != stored:
         raise BadRequestError("this document repeats a field name; use an update command")
     parent, name = _locate(document, request)
-    if _version(bson_codec.encode({"": parent[name]})) != request["version"]:
+    if version_of(bson_codec.encode({"": parent[name]})) != request["version"]:
         raise BadRequestError(_CONFLICT)
-    parent[name] = parse_any(text) if request.get("changeType") else read_like(parent[name], text)
-    return _replace(collection, request, stored, bson_codec.encode(document))
+    column = partial(_column_values, collection, tuple(request["path"]))
+    value = read_typed(text) if request.get("changeType") else read_like(parent[name], text, column)
+    parent[name] = value
+    _replace(collection, request, stored, bson_codec.encode(document))
+    return {"text": format_value(value), "type": type_name(value)}
+
+
+def _column_values(
+    collection: Collection[Document], path: tuple[str | int, ...], types: list[str] | None
+) -> list[Any]:
+    """Return some values that other documents have at a path: of these types, or any but null."""
+    condition = {".".join(map(str, path)): {"$type": types} if types else {"$ne": None}}
+    find = partial(raw_collection(collection).find, condition, [str(path[0])], limit=_COLUMN_SAMPLE)
+    rows = read_part(lambda: {"rows": list(find())}).get("rows", ())
+    values = (value_at(bson_codec.decode(bytes(row.raw)), path) for row in rows)
+    return [value for value in values if value is not MISSING and value is not None]
 
 
 def _locate(document: Document, request: Document) -> tuple[Any, str | int]:
@@ -120,18 +145,26 @@ def _locate(document: Document, request: Document) -> tuple[Any, str | int]:
 def _replace(
     collection: Collection[Document], request: Document, stored: bytes, replacement: bytes
 ) -> Document:
-    unchanged = {"$expr": {"$eq": ["$$ROOT", {"$literal": bson_codec.decode(stored)}]}}
-    condition = encode_document(_id_filter(request) | unchanged)
-    if not collection.replace_one(condition, raw_document(replacement)).matched_count:
+    if not collection.replace_one(
+        _if_unchanged(request, stored), raw_document(replacement)
+    ).matched_count:
         raise BadRequestError(_CONFLICT)
     return {}
 
 
 def delete(session: Session, request: Document) -> Document:
+    """Delete a document if it still has the given version."""
     collection = collection_of(session, request)
-    _stored(collection, request)
-    result = collection.delete_one(encode_document(_id_filter(request)))
-    return {"deleted": result.deleted_count}
+    stored = _stored(collection, request)
+    is_same = version_of(stored) == request["version"]
+    if not (is_same and collection.delete_one(_if_unchanged(request, stored)).deleted_count):
+        raise OutdatedError(_CHANGED)
+    return {"deleted": 1}
+
+
+def _if_unchanged(request: Document, stored: bytes) -> Any:
+    unchanged = {"$expr": {"$eq": ["$$ROOT", {"$literal": bson_codec.decode(stored)}]}}
+    return encode_document(_id_filter(request) | unchanged)
 
 
 def id_of(request: Document) -> Any:
@@ -152,7 +185,3 @@ def _stored(collection: Collection[Document], request: Document) -> bytes:
     if len(rows) > 1:  # possible across shards, and in a time series collection
         raise BadRequestError("several documents have this _id; change them with a command")
     return bytes(rows[0].raw)
-
-
-def _version(raw: bytes) -> str:
-    return hashlib.sha256(raw).hexdigest()

@@ -15,7 +15,7 @@ from psdb.dashboard import changes
 from psdb.dashboard.data.availability import read_part
 from psdb.dashboard.data.collection_info import list_collections
 from psdb.dashboard.data.display import display_text
-from psdb.dashboard.data.queries import collection_of, new_name, query_of
+from psdb.dashboard.data.queries import WHOLE_RESULT_MS, collection_of, new_name, query_of
 from psdb.dashboard.errors import BadRequestError, describe_failure
 from psdb.dashboard.sessions import Session
 from psdb.transfer.errors import Problem, TransferError
@@ -28,7 +28,6 @@ from psdb_base.documents.values import Document
 
 UPLOAD_BYTES_MAX: Final = 256 * 2**20
 """The limit of an uploaded file, before and after decompression."""
-_DOWNLOAD_MS: Final = 300_000
 _PREVIEW_DOCUMENTS: Final = 5
 _PROBLEMS_MAX: Final = 10
 _COLUMN_TYPE: Final = "columnType."
@@ -71,7 +70,7 @@ def download(session: Session, request: Document, out: BinaryIO) -> None:
     is_stored = query.pipeline is None and all(one in (0, 1) for one in query.projection.values())
     if options.format == "xlsx":
         options = with_origin(options, query.collection, is_computed=not is_stored)
-    export_documents(query.results(time_ms=_DOWNLOAD_MS), out, options)
+    export_documents(query.results(time_ms=WHOLE_RESULT_MS), out, options)
 
 
 def import_file(session: Session, request: Document, file: BinaryIO) -> Document:

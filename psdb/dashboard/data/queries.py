@@ -9,11 +9,12 @@ from typing import Any, Final
 
 import bson
 from bson.codec_options import CodecOptions, DatetimeConversion
+from pymongo import MongoClient
 from pymongo.collection import Collection
 from pymongo.database import Database
 from pymongo.errors import InvalidName
 
-from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.errors import BadRequestError, WritingQueryError
 from psdb.dashboard.sessions import Session
 from psdb.notation.parser import NotationError, parse
 from psdb.transfer.raw_documents import RAW_OPTIONS
@@ -21,6 +22,8 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 
 QUERY_MS: Final = 10_000
+WHOLE_RESULT_MS: Final = 300_000
+"""The time limit for reading all results, as a download or a change by filter does."""
 _WRITING_STAGES: Final = frozenset({"$merge", "$out"})
 _CODEC: Final[CodecOptions[Document]] = CodecOptions(
     datetime_conversion=DatetimeConversion.DATETIME_MS
@@ -43,7 +46,11 @@ def new_name(request: Document, field: str) -> str:
 
 
 def database_of(session: Session, request: Document) -> Database[Document]:
-    return session.monitor.client.get_database(required_text(request, "db"), codec_options=_CODEC)
+    return database_named(session.monitor.client, required_text(request, "db"))
+
+
+def database_named(client: MongoClient[Document], name: str) -> Database[Document]:
+    return client.get_database(name, codec_options=_CODEC)
 
 
 def collection_of(session: Session, request: Document) -> Collection[Document]:
@@ -164,7 +171,7 @@ class Query:
                 max_time_ms=time_ms,
             )
         else:
-            paging = [{"$skip": skip}, {"$limit": limit}] if limit and not self.writes else []
+            paging = [{"$skip": skip}, {"$limit": limit}] if limit else []
             cursor = collection.aggregate(
                 [*self.pipeline, *paging], collation=self.collation, maxTimeMS=time_ms
             )
@@ -189,5 +196,5 @@ def query_of(session: Session, request: Document, *, writes: bool = False) -> Qu
     if query.writes and session.write_refusal:
         raise BadRequestError(f"$out and $merge are not allowed: {session.write_refusal}")
     if query.writes and not writes:
-        raise BadRequestError("$out and $merge run only when you press Run on the Documents tab")
+        raise WritingQueryError("$out and $merge run only when you press Run on the Documents tab")
     return query

@@ -1,25 +1,29 @@
-"""The dashboard's copy of the sharding catalog: shards, routers and chunk placement."""
+"""The dashboard's copy of the sharding catalog: shards, routers and chunk placement.
+
+A refresh must not cost a query for each collection. It reads the chunks of those that the changelog
+names, and of a few others in turn, because a failover can lose an entry of the changelog.
+"""
 
 from __future__ import annotations
 
+from collections import deque
+from itertools import takewhile
 from typing import Any, Final
 
-from bson import json_util
 from bson.datetime_ms import DatetimeMS
 from pymongo import DESCENDING, MongoClient
 from pymongo.database import Database
 
 from psdb.client import topology
-from psdb.dashboard.monitoring.timeline import event
+from psdb.dashboard.monitoring.placement import Placement
+from psdb.dashboard.monitoring.timeline import EVENTS_KEPT, event
 from psdb.status.balancing import bound
 from psdb_base.documents.values import Document
 
-COLLECTIONS_MAX: Final = 50
-CHUNKS_MAX: Final = 2000
-"""The limit per collection. The page cannot draw more chunks distinguishably."""
-_MOVES_MAX: Final = 50
+ZONES_MAX: Final = 2000
+_CHECKED_IN_TURN: Final = 5
+"""The collections whose chunks each refresh checks, although the changelog does not name them."""
 _MOVES: Final = {"moveChunk.commit": "moved", "moveChunk.error": "failed to move"}
-_RELAXED: Final = json_util.RELAXED_JSON_OPTIONS
 
 
 class Catalog:
@@ -29,8 +33,9 @@ class Catalog:
         shards: Each shard's name and member addresses.
         config: The config servers' addresses.
         routers: The routers that pinged the config servers recently.
-        chunks: The sharded collections, with their chunks in shard key order.
-        zones: The zone ranges of all collections.
+        chunks: The `Placement.picture` of each sharded collection.
+        zones: The first `ZONES_MAX` zone ranges, and `more_zones` whether there are others.
+        changes: The number of refreshes that have found other shards, chunks or zones.
         moves: The latest chunk moves, as timeline events.
         error: The error of the last refresh, or "" if it succeeded.
         is_read: Whether a refresh has ended, with or without an error.
@@ -42,10 +47,14 @@ class Catalog:
         self.routers: list[str] = []
         self.chunks: list[Document] = []
         self.zones: list[Document] = []
+        self.more_zones = False
+        self.changes = 0
         self.moves: list[Document] = []
         self.error = ""
         self.is_read = False
-        self._chunk_cache: dict[Any, tuple[Any, Document]] = {}
+        self._placements: dict[str, Placement] = {}
+        self._turns: deque[str] = deque()
+        self._last_logged: Any = None
 
     def addresses(self) -> list[str]:
         """Return the network addresses of all shard members and config servers."""
@@ -59,7 +68,7 @@ class Catalog:
         return [*self.shards, {"name": "config", "role": "config", "addresses": self.config}]
 
     def refresh(self, client: MongoClient[Document]) -> None:
-        """Read the catalog. Chunks are read only for collections whose version has changed."""
+        before = self.shards, self.chunks, self.zones
         config = topology.config_database(client)
         self.shards = [
             {
@@ -74,21 +83,45 @@ class Catalog:
         self.routers = [row["_id"] for row in topology.routers(client)]
         if config_servers := topology.config_servers(client):
             self.config = config_servers.addresses
-        rows = config["collections"].find({"uuid": {"$exists": True}}).sort("_id")
-        cache = {}
-        for row in rows.limit(COLLECTIONS_MAX):
-            newest = config["chunks"].find_one({"uuid": row["uuid"]}, sort=[("lastmod", -1)])
-            version = newest and (newest["_id"], newest["lastmod"])
-            cached = self._chunk_cache.get(row["uuid"])
-            if cached is None or cached[0] != version:
-                cached = version, _chunks(config, row)
-            cache[row["uuid"]] = cached
-        self._chunk_cache = cache
-        self.chunks = [chunks for _version, chunks in cache.values()]
-        tags = config["tags"].find().sort([("ns", 1), ("min", 1)]).limit(CHUNKS_MAX)
-        self.zones = [_zone_range(tag) for tag in tags]
-        changes = config["changelog"].find({"what": {"$in": list(_MOVES)}})
-        self.moves = [_move(row) for row in changes.sort("$natural", DESCENDING).limit(_MOVES_MAX)]
+        self._read_chunks(config)
+        tags = list(config["tags"].find().sort([("ns", 1), ("min", 1)]).limit(ZONES_MAX + 1))
+        self.zones, self.more_zones = (
+            list(map(_zone_range, tags[:ZONES_MAX])),
+            len(tags) > ZONES_MAX,
+        )
+        self.changes += before != (self.shards, self.chunks, self.zones)
+
+    def _read_chunks(self, config: Database[Document]) -> None:
+        logged = self._new_changes(config)
+        is_incomplete = len(logged) == EVENTS_KEPT
+        due = {entry.get("ns") for entry in logged}
+        self._turns = self._turns or deque(self._placements)
+        due |= {self._turns.popleft() for _ in range(min(_CHECKED_IN_TURN, len(self._turns)))}
+        sharded = {"uuid": {"$exists": True}, "unsplittable": {"$ne": True}}
+        placements = {}
+        for row in config["collections"].find(sharded, batch_size=10_000).sort("_id"):
+            placement = self._placements.get(row["_id"])
+            if placement is None or not placement.is_of(row):
+                placement = Placement(row)
+            if is_incomplete or row["_id"] in due or not placement.picture:
+                placement.refresh(config)
+            placements[row["_id"]] = placement
+        self._placements = placements
+        self.chunks = [placement.picture for placement in placements.values()]
+        if is_incomplete or any(entry["what"] in _MOVES for entry in logged):
+            moves = config["changelog"].find({"what": {"$in": list(_MOVES)}})
+            self.moves = list(map(_move, moves.sort("$natural", DESCENDING).limit(EVENTS_KEPT)))
+        if logged:
+            self._last_logged = logged[0]["_id"]
+
+    def _new_changes(self, config: Database[Document]) -> list[Document]:
+        """Return the latest entries of the changelog that the last refresh has not seen."""
+
+        def unseen(limit: int) -> list[Document]:
+            entries = config["changelog"].find().sort("$natural", DESCENDING).limit(limit)
+            return list(takewhile(lambda entry: entry["_id"] != self._last_logged, list(entries)))
+
+        return unseen(1) and unseen(EVENTS_KEPT)
 
 
 def _zone_range(tag: Document) -> Document:
@@ -104,16 +137,3 @@ def _move(change: Document) -> Document:
     if "errmsg" in details:
         text += f": {details['errmsg']}"
     return event(int(DatetimeMS(change["time"])), "migration", text)
-
-
-def _chunks(config: Database[Document], row: Document) -> Document:
-    """Return a collection's chunks as the page draws them."""
-    chunks = config["chunks"].find({"uuid": row["uuid"]}).sort("min", 1).limit(CHUNKS_MAX)
-    return {
-        "ns": row["_id"],
-        "key": json_util.dumps(row["key"], json_options=_RELAXED),
-        "chunks": [
-            {"shard": chunk["shard"], "min": bound(chunk["min"]), "max": bound(chunk["max"])}
-            for chunk in chunks
-        ],
-    }

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
 from typing import Any, Final
@@ -16,11 +16,12 @@ from pymongo.errors import PyMongoError
 
 from psdb.client import relaying, topology
 from psdb.dashboard.errors import describe_failure
-from psdb.dashboard.monitoring.balance import read_balance
-from psdb.dashboard.monitoring.catalog import Catalog
-from psdb.dashboard.monitoring.operation_rows import APP_NAME, request_rows, without_router_copies
+from psdb.dashboard.monitoring.balance import Pace, read_balance
+from psdb.dashboard.monitoring.catalog import ZONES_MAX, Catalog
+from psdb.dashboard.monitoring.operation_rows import APP_NAME, PAGE_APP_NAME, without_router_copies
 from psdb.dashboard.monitoring.own_reads import OwnReadCounter
 from psdb.dashboard.monitoring.readings import Reading, describe_gaps
+from psdb.dashboard.monitoring.running_work import Operation, Work, running_work
 from psdb.dashboard.monitoring.schedule import POLL_SECONDS, Step
 from psdb.dashboard.monitoring.server_monitor import (
     KINDS,
@@ -30,6 +31,7 @@ from psdb.dashboard.monitoring.server_monitor import (
 )
 from psdb.dashboard.monitoring.slow_shapes import Entry
 from psdb.dashboard.monitoring.timeline import EVENTS_KEPT
+from psdb.status import balancing
 from psdb_base.documents.values import Document
 from psdb_server.diagnostics import findings, verdict
 from psdb_server.diagnostics.survey import Answer
@@ -42,10 +44,7 @@ _RATE_MIN: Final = 0.5
 _SUMMED: Final = (*KINDS, "command", "reads", "writes", "readMicros", "writeMicros")
 _VIEWER_TIMEOUT_SECONDS: Final = 15.0
 _HEALTH_SECONDS: Final = 2.0
-_BALANCE_SECONDS: Final = 2.0
-_BALANCE_SECONDS_MAX: Final = 30.0
-_BALANCE_SHARE: Final = 0.05
-"""Between these two intervals, reading the balance takes this share of the time."""
+_CHECK_SECONDS: Final = POLL_SECONDS / 4
 _OPERATIONS_MAX: Final = 100
 _MAY_BE_PRIMARY: Final = ("CONNECTING", "PRIMARY", "STANDALONE", "UNKNOWN")
 
@@ -60,16 +59,24 @@ class ClusterMonitor:
 
     Attributes:
         client: The client for the page's queries.
+        polling_client: The client for periodic reads, which the page does not show as load.
+        work: The running work, as of the latest state.
     """
 
     def __init__(self, seeds: list[str], login: Document, own_reads: OwnReadCounter) -> None:
         self._login = login
         self._seeds = seeds
-        self.client = self._connect()
         self._own_reads = own_reads
+        self.client = self._connect(appname=PAGE_APP_NAME)
+        # A server must end a read when the dashboard does, or it would count it at another time.
+        self.polling_client = self._connect(
+            appname=APP_NAME, event_listeners=[own_reads], timeoutMS=STATUS_MS
+        )
+        self.work: list[Work] = []
         self._servers = {seed: ServerMonitor(seed, login, self._own_reads) for seed in seeds}
         self._catalog = Catalog()
         self._balance = Reading[Document | None](None)
+        self._balance_read_at = 0.0
         self._health = Reading[Document]({})
         self._is_loading = True
         self._expected: dict[str, float] = {}
@@ -86,14 +93,8 @@ class ClusterMonitor:
 
     def _connect(self, **more: Any) -> MongoClient[Document]:
         return MongoClient(
-            self._seeds,
-            appname=APP_NAME,
-            serverSelectionTimeoutMS=_TIMEOUT_MS,
-            **{**self._login, **more},
+            self._seeds, serverSelectionTimeoutMS=_TIMEOUT_MS, **{**self._login, **more}
         )
-
-    def _connect_for_polling(self) -> MongoClient[Document]:
-        return self._connect(event_listeners=[self._own_reads], socketTimeoutMS=STATUS_MS)
 
     def _start_monitor(self, address: str) -> ServerMonitor:
         if address in self._catalog.addresses():
@@ -112,6 +113,15 @@ class ClusterMonitor:
             self._servers[seed].polled.wait(_TIMEOUT_MS / 1000)
         return any(server.requires_login for server in self._client_facing())
 
+    @property
+    def outage(self) -> str:
+        """A sentence if no server to which clients connect answers, and otherwise ""."""
+        front = self._client_facing()
+        if any(map(self._is_answering, front)):
+            return ""
+        addresses = ", ".join(server.address for server in front)
+        return f"No server answers at {addresses}. Check that the deployment is running."
+
     def stop(self) -> None:
         self._stopping.set()
         with self._ticked:
@@ -119,6 +129,7 @@ class ClusterMonitor:
         for server in list(self._servers.values()):
             server.stop()
         self.client.close()
+        self.polling_client.close()
 
     def command_on(self, address: str, command: Document) -> None:
         """Run an `admin` command directly on one of the monitored servers."""
@@ -222,12 +233,23 @@ class ClusterMonitor:
             server.lists_operations = server in front
             server.lists_shards = wanted and server is reporter
 
-    def _operations(self) -> list[Document]:
+    def _running_work(self) -> list[Work]:
         servers = list(filter(self._is_answering, self._client_facing()))
-        return request_rows(
-            [(one.address, entry) for one in servers for entry in one.operations.value],
-            [(one.address, entry) for one in servers for entry in one.shard_operations.value],
-        )[:_OPERATIONS_MAX]
+        return running_work(
+            [Operation(one.address, row) for one in servers for row in one.operations.value],
+            [Operation(one.address, row) for one in servers for row in one.shard_operations.value],
+        )
+
+    def _balance_state(self) -> Document | None:
+        """Return the last balance with its age, and the moves that are running now."""
+        reporter, balance = self._reporter(), self._balance.value
+        if reporter is None or balance is None:
+            return None
+        return balance | {
+            "pending": balancing.running_moves(reporter.shard_operations.value)
+            + balance["pending"],
+            "ageSeconds": int(time.monotonic() - self._balance_read_at),
+        }
 
     def _point(self) -> Document:
         """Return the load of the servers that report it. If none does, it is unknown, not zero."""
@@ -260,7 +282,7 @@ class ClusterMonitor:
         )
         events = [row for server in servers for row in tuple(server.history.events)]
         events = sorted([*events, *self._catalog.moves], key=lambda row: -row["at"])
-        sets = self._sets()
+        sets, self.work = self._sets(), self._running_work()
         return {
             "loading": self._is_loading,
             "findings": findings.documents(self._findings()),
@@ -269,12 +291,14 @@ class ClusterMonitor:
             "chunks": self._catalog.chunks,
             "shards": [row["name"] for row in self._catalog.shards],
             "zones": self._catalog.zones,
-            "balance": self._balance.value if self._reporter() else None,
+            "balance": self._balance_state(),
             "gaps": self._gaps(sets),
             "unprotected": [server.address for server in servers if server.unprotected],
             "events": events[:EVENTS_KEPT],
+            "moreEvents": len(events) >= EVENTS_KEPT,
             "slow": slow[-100:][::-1],
-            "operations": self._operations(),
+            "operations": [work.row() for work in self.work[:_OPERATIONS_MAX]],
+            "operationCount": len(self.work),
         }
 
     def _gaps(self, sets: list[Document]) -> dict[str, list[str]]:
@@ -302,10 +326,11 @@ class ClusterMonitor:
             for one in sets
             if not any(row["role"] in _MAY_BE_PRIMARY for row in one["members"])
         ]
+        zones = f"only the first {ZONES_MAX:,} are shown" if self._catalog.more_zones else ""
         is_sharded = self.has_router
         gaps = {
-            "balancer": balancer if is_sharded else [],
-            "chunks": [("The chunks", self._catalog.error)],
+            "balancer": balancer + shards if is_sharded else [],
+            "chunks": [("The chunks", self._catalog.error), ("The zone ranges", zones)],
             "events": status + catalog,
             "findings": [("The router's report", self._health.gap)] if is_sharded else status,
             "load": of(front, lambda one: one.status_gap),
@@ -396,49 +421,40 @@ class ClusterMonitor:
 
     def _read_catalog(self) -> None:
         """Refresh the catalog every second if the deployment has a router."""
-        client = self._connect_for_polling()
         while not self._stopping.wait(Step.READ_CATALOG.delay(time.monotonic())):
             if not self.has_router:
                 continue
             try:
-                self._catalog.refresh(client)
+                self._catalog.refresh(self.polling_client)
                 self._catalog.error = ""
             except PyMongoError as error:
                 self._catalog.error = describe_failure(error)
             self._catalog.is_read = True
-        client.close()
 
     def _read_health(self) -> None:
-        with self._connect_for_polling() as client:
-            read = partial(client.admin.command, "psdbHealth")
-            self._refresh_while_viewed(self._health, read, lambda _: _HEALTH_SECONDS)
+        read = partial(self.polling_client.admin.command, "psdbHealth")
+        for _ in self._while_viewed(self._health):
+            self._health.refresh(read)
+            self._stopping.wait(_HEALTH_SECONDS - _CHECK_SECONDS)
 
     def _read_balance(self) -> None:
-        def pause(seconds: float) -> float:
-            if self._balance.gap:  # the time was spent waiting, not working
-                return _BALANCE_SECONDS
-            return min(max(_BALANCE_SECONDS, seconds / _BALANCE_SHARE), _BALANCE_SECONDS_MAX)
+        pace, changes = Pace(), 0
+        for _ in self._while_viewed(self._balance):
+            is_outdated = changes != self._catalog.changes or self._balance.value is None
+            if pace.is_due(began := time.monotonic(), is_outdated=is_outdated):
+                changes = self._catalog.changes
+                namespaces = [row["ns"] for row in self._catalog.chunks]
+                self._balance.refresh(partial(read_balance, self.polling_client, namespaces))
+                self._balance_read_at = began
+                pace.record(began, time.monotonic(), has_failed=bool(self._balance.gap))
 
-        with self._connect_for_polling() as client:
-            self._refresh_while_viewed(
-                self._balance,
-                lambda: read_balance(client, [row["ns"] for row in self._catalog.chunks]),
-                pause,
-            )
-
-    def _refresh_while_viewed(
-        self, reading: Reading[Any], read: Callable[[], Any], pause: Callable[[float], float]
-    ) -> None:
-        """Refresh a reading of a sharded cluster. `pause` takes the duration of the last one."""
-        seconds = 0.0
-        while not self._stopping.wait(seconds):
+    def _while_viewed(self, reading: Reading[Any]) -> Iterator[None]:
+        """Yield often while someone views a sharded cluster, and otherwise discard its reading."""
+        while not self._stopping.wait(_CHECK_SECONDS):
             if self._catalog.is_read and self._has_viewer():
-                began = time.monotonic()
-                reading.refresh(read)
-                seconds = pause(time.monotonic() - began)
+                yield
             else:
                 reading.discard()
-                seconds = POLL_SECONDS / 4
 
 
 def _mean(total_micros: float, count: float) -> float | None:

@@ -1,4 +1,4 @@
-"""Table rows for slow operations and running operations."""
+"""Table rows for slow operations, and the distinction between users' work and monitoring."""
 
 from __future__ import annotations
 
@@ -9,12 +9,13 @@ from typing import Final
 
 from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.index_advice import suggest_indexes
-from psdb.dashboard.monitoring.schedule import POLL_SECONDS
 from psdb_base.documents.values import Document
 from psdb_base.encoding import extjson
 from psdb_base.errors import MongoError
 
 APP_NAME: Final = "psdb dashboard"
+PAGE_APP_NAME: Final = "psdb dashboard page"
+"""The name under which a visitor's queries and changes run, so that they can be stopped."""
 MONITORING_COMMANDS: Final = frozenset(
     {
         "balancerCollectionStatus",
@@ -65,7 +66,7 @@ def slow_row(line: Document, address: str) -> Document:
     return {
         "at": line["t"]["$date"],
         "server": address,
-        "ns": _namespace(attr.get("ns", ""), name),
+        "ns": namespace_of(attr.get("ns", ""), name),
         "command": name,
         "filter": "" if shown is None else format_value(shown),
         "sort": format_value(query["sort"]) if query.get("sort") else "",
@@ -92,7 +93,7 @@ def logged_query(line: Document) -> Document:
     return query | {"filter": filters[0]} if filters else query
 
 
-def _namespace(logged: str, command: str) -> str:
+def namespace_of(logged: str, command: str) -> str:
     """Return the collection of a command. Those such as `moveChunk` run on `admin` and name it."""
     if _NAMES_NO_COLLECTION.fullmatch(command):
         return ""
@@ -126,17 +127,6 @@ def end_ms(row: Document) -> float:
     return datetime.fromisoformat(row["at"]).timestamp() * 1000
 
 
-def is_user_operation(row: Document) -> bool:
-    """Return whether a `currentOp` entry is an active operation of an application."""
-    command = row.get("command") or {}
-    name = next(iter(command), "")
-    if "opid" not in row:  # a DDL coordinator, which the router lists but cannot kill
-        return False
-    if not name or not row.get("active") or row.get("appName") == APP_NAME:
-        return False
-    return is_user_command(name) and not is_monitoring_query(command)
-
-
 def is_user_command(command: str) -> bool:
     """Return whether a command is neither internal nor used for monitoring."""
     return command not in MONITORING_COMMANDS and not command.startswith("_")
@@ -148,58 +138,3 @@ def is_monitoring_query(query: Document) -> bool:
         case [{"$currentOp": _} | {"$shardedDataDistribution": _}, *_]:
             return True
     return False
-
-
-def request_rows(
-    own: Iterable[tuple[str, Document]], of_shards: Iterable[tuple[str, Document]]
-) -> list[Document]:
-    """Return one row for each running request, with the `parts` that must be killed to stop it.
-
-    A session runs one request at a time, so it identifies a request's parts on the shards.
-
-    Args:
-        own: The `currentOp` entries of the servers to which clients connect, with their addresses.
-        of_shards: The shards' entries, with the address of the router that has listed them.
-    """
-    rows: list[Document] = []
-    by_session: dict[bytes, Document] = {}
-    for address, entry in own:
-        row = _operation_row(entry, address) if is_user_operation(entry) else None
-        if row:
-            rows.append(row)
-        if "lsid" in entry and entry.get("active"):
-            by_session.setdefault(_session_of(entry), row or {"parts": []})
-    for address, entry in of_shards:
-        if not is_user_operation(entry):
-            continue
-        row, session = _operation_row(entry, address), _session_of(entry)
-        if session in by_session:
-            by_session[session]["parts"] += row["parts"]
-        # Only a client's connection has metadata. A server's short operation is a part of a
-        # request that has ended since, and a long one may come from a router that is out of reach.
-        elif "clientMetadata" in entry or (session and row["ms"] >= POLL_SECONDS * 1000):
-            rows.append(row)
-            if session:
-                by_session[session] = row
-    return sorted(rows, key=lambda row: -row["ms"])
-
-
-def _session_of(entry: Document) -> bytes:
-    return bytes(entry.get("lsid", {}).get("id", b""))
-
-
-def _operation_row(entry: Document, address: str) -> Document:
-    command = {
-        name: value
-        for name, value in entry["command"].items()
-        if not name.startswith("$") and name not in ("lsid", "txnNumber")
-    }
-    return {
-        "parts": [{"server": address, "opid": entry["opid"]}],
-        "ns": _namespace(entry.get("ns", ""), next(iter(command), "")),
-        "command": command,
-        "client": entry.get("client") or entry.get("client_s") or "",
-        "app": entry.get("appName", ""),
-        "ms": int(entry.get("microsecs_running", 0)) // 1000,
-        "killed": bool(entry.get("killPending")),
-    }

@@ -62,6 +62,7 @@ _COUNTED: Final = MONITORING_COMMANDS | COUNTED_SEPARATELY
 _SLOW_QUERY_ID: Final = '"id":51803,'
 _LATENCIES: Final = ("readMicros", "writeMicros")
 _CREDENTIALS: Final = ("username", "password", "authSource", "authMechanism")
+_NOT_RELAYED: Final = "the router does not relay requests, for which it needs the config servers"
 _OWN_OPERATIONS: Final = {"$currentOp": {"allUsers": True, "localOps": True, "truncateOps": True}}
 
 
@@ -200,11 +201,13 @@ class ServerMonitor:
         """Refresh `hello`, through a router if one relays it."""
         obstacle = relaying.NO_ROUTER
         if self._router and (router := self._router()) is not None:
+            obstacle = _NOT_RELAYED
             try:
                 with pymongo.timeout(_REQUEST_SECONDS):
                     self.hello = relaying.greet(router, self.address)
             except relaying.NoRelayError as error:
-                obstacle = str(error)
+                if str(error) != relaying.NO_ROUTER:  # this router does answer `hello`
+                    obstacle = str(error)
             except PyMongoError:
                 if _serves_the_user(router):
                     self.obstacle = None

@@ -57,14 +57,15 @@ export const callApi = (call, body = {}, signal = undefined) => post(call, JSON.
 
 /**
  * Awaits a call that changes something. Its error has `isOfChange`, and also `mayHaveChanged` unless
- * nothing was changed. With `reload`, the window then gets the event `stale`, and the page reloads its data.
+ * nothing was changed, or `isStale` if another client has changed its subject. With `reload`, the window
+ * then gets the event `stale`, and the page reloads its data.
  */
 export async function changing(request, {reload = true} = {}) {
   try {
     return await request;
   } catch (error) {
     if (error instanceof Unreachable) Object.assign(error, {mayHaveChanged: true, message: `${error.message} It is unknown whether the change was made.`});
-    else if (error.mayHaveChanged && reload) window.dispatchEvent(new Event("stale"));
+    else if ((error.mayHaveChanged || error.isStale) && reload) window.dispatchEvent(new Event("stale"));
     throw Object.assign(error, {isOfChange: true});
   }
 }
@@ -73,7 +74,7 @@ export async function changing(request, {reload = true} = {}) {
 export const applyChange = (call, body) => changing(callApi(call, body));
 
 /** Calls the API for a file, which is returned as a Blob. */
-export const fetchFile = (call, body) => post(call, JSON.stringify(body), "application/json", undefined, (response) => response.blob());
+export const fetchFile = (call, body, signal) => post(call, JSON.stringify(body), "application/json", signal, (response) => response.blob());
 
 export function uploadFile(call, file, parameters, signal = undefined) {
   const query = new URLSearchParams({...parameters, name: file.name});

@@ -2,14 +2,15 @@
 
 import {callApi} from "./api.js";
 import {empty, gapNotices, h, loading, PENDING, replace, whenComplete} from "./dom.js";
-import {bytes, duration} from "./format.js";
+import {bytes, duration, full, plural} from "./format.js";
 import {conditionOf} from "./health.js";
 import {RunningOperations, slowOperations} from "./operations.js";
 import {TimeChart} from "./time_chart.js";
 import {timeline} from "./timeline.js";
 
 const KEPT = 300;
-const SEGMENTS_MAX = 400;
+const MOVED_MS = 8000;
+const CURRENT_SECONDS = 4;
 const SLOW_REFRESH_MS = {changed: 2000, unchanged: 15000};
 
 const sum = (...names) => (point) => (point[names[0]] === null ? null : names.reduce((total, name) => total + point[name], 0));
@@ -35,7 +36,7 @@ export class ClusterView {
     this.slow = h("section", {class: "card", "aria-label": "Slow operations"});
     this.events = h("section", {class: "card", "aria-label": "Events"});
     this.drawn = new Map();
-    this.shapes = [];
+    this.shapes = {shapes: []};
     this.shapesGap = PENDING;
     this.slowRead = {at: 0, entries: ""};
     this.node = h("div", {class: "cluster"}, loading("Connecting to the servers…"));
@@ -59,9 +60,9 @@ export class ClusterView {
     this.drawChunks(state);
     const {enabled = null, pending = [], problems = []} = state.balance || {};
     this.balancer.hidden = state.shards.length < 2 && !pending.length && !problems.length && gaps.balancer.every((gap) => gap === PENDING);
-    this.drawIfChanged(this.balancer, balancer, enabled, pending, problems, gaps.balancer);
-    this.drawIfChanged(this.events, timeline, state.events, gaps.events);
-    this.operations.update(state.operations, gaps.operations, state.writeRefusal);
+    this.drawIfChanged(this.balancer, balancer, enabled, pending, problems, ageOf(state.balance), gaps.balancer);
+    this.drawIfChanged(this.events, timeline, state.events, state.moreEvents, gaps.events);
+    this.operations.update(state.operations, state.operationCount, gaps.operations, state.writeRefusal);
     this.drawSlow();
     this.readShapes(JSON.stringify(state.slow));
   }
@@ -76,7 +77,7 @@ export class ClusterView {
     const unaffected = ["servers", ...(state.routers.length ? [] : ["balancer", "chunks"])];
     const unknown = ({address}) => ({address, role: "UNKNOWN"});
     this.update({
-      ...state, points: [UNKNOWN_POINT], findings: [], operations: [], balance: null, routers: state.routers.map(unknown),
+      ...state, points: [UNKNOWN_POINT], findings: [], operations: [], operationCount: 0, balance: null, routers: state.routers.map(unknown),
       sets: state.sets.map((set) => ({...set, members: set.members.map(unknown)})),
       gaps: Object.fromEntries(Object.keys(state.gaps).map((panel) => [panel, unaffected.includes(panel) ? [] : [reason]])),
     });
@@ -91,7 +92,7 @@ export class ClusterView {
     if (Date.now() - this.slowRead.at < SLOW_REFRESH_MS[entries === this.slowRead.entries ? "unchanged" : "changed"]) return;
     this.slowRead.at = Infinity; // one call at a time
     try {
-      Object.assign(this, {shapes: (await callApi("slowShapes", {})).shapes, shapesGap: ""});
+      Object.assign(this, {shapes: await callApi("slowShapes", {}), shapesGap: ""});
     } catch (error) {
       this.shapesGap = error.message;
     }
@@ -113,7 +114,7 @@ export class ClusterView {
   }
 
   drawSets(state) {
-    const cards = state.sets.map((set) => card(set, set.role === "shard" ? state.balance?.sizes[set.name] : undefined));
+    const cards = state.sets.map((set) => card(set, set.role === "shard" ? state.balance?.sizes[set.name] : undefined, ageOf(state.balance)));
     if (state.routers.length) cards.unshift(card({name: "routers", role: "", members: state.routers}));
     replace(this.sets, cards, state.gaps.servers.length > 0
       && h("section", {class: "card", "aria-label": "Other servers"}, h("h2", {}, "Other servers"), gapNotices(state.gaps.servers)));
@@ -121,39 +122,41 @@ export class ClusterView {
 
   drawChunks(state) {
     this.chunks.hidden = !state.chunks.length && !state.gaps.chunks.length;
-    const color = (shard) => `shard c${state.shards.indexOf(shard) % 8}`;
-    const pictures = state.chunks.map((item) => {
-      const counts = new Map(state.shards.map((shard) => [shard, 0]));
-      item.chunks.forEach((chunk) => counts.set(chunk.shard, (counts.get(chunk.shard) || 0) + 1));
-      const every = Math.ceil(item.chunks.length / SEGMENTS_MAX);
-      const shown = item.chunks.filter((_, at) => at % every === 0);
-      const widths = chunkWidths(shown, state.balance?.owned[item.ns] || {});
-      const strip = shown.map((chunk) => {
-        const place = `${item.ns} ${chunk.min}`;
-        const before = this.owners.get(place);
-        const now = Date.now();
-        if (!before || before.shard !== chunk.shard) {
-          this.owners.set(place, {shard: chunk.shard, since: before ? now : 0});
-        }
-        const moved = now - this.owners.get(place).since < 8000;
-        const segment = h("i", {class: color(chunk.shard) + (moved ? " moved" : ""),
-          title: `${chunk.shard}: ${chunk.min} up to ${chunk.max}`});
-        segment.style.flexGrow = widths.get(chunk.shard);
-        return segment;
-      });
-      const size = (shard) => state.balance?.owned[item.ns] && h("small", {}, bytes(state.balance.owned[item.ns][shard] ?? 0));
-      const zones = state.zones.filter((range) => range.ns === item.ns).map((range) => h("li", {},
-        h("span", {class: "badge"}, range.zone), ` ${range.min} up to ${range.max}`));
-      return h("div", {class: "sharded"},
-        h("h3", {}, item.ns, h("small", {}, item.key)),
-        h("div", {class: "strip", role: "img", "aria-label": `${item.chunks.length} chunks`}, strip),
-        h("div", {class: "legend"}, Array.from(counts, ([shard, count]) => h("span", {},
-          h("i", {class: color(shard)}), shard, h("b", {}, String(count)), size(shard)))),
-        zones.length > 0 && h("ul", {class: "zones", "aria-label": "Zones"}, zones));
-    });
-    replace(this.chunks, h("h2", {}, "Chunks", h("small", {}, "in shard key order, each shard as wide as its data")),
-      gapNotices(state.gaps.chunks), pictures);
+    const now = Date.now();
+    const owners = new Map(state.chunks.flatMap(({ns, chunks}) => chunks.map(({min, shard}) => {
+      const before = this.owners.get(`${ns} ${min}`);
+      return [`${ns} ${min}`, before?.shard === shard ? before : {shard, since: before ? now : 0}];
+    })));
+    this.owners = owners;
+    const moved = [...owners].filter(([, {since}]) => now - since < MOVED_MS).map(([place]) => place);
+    const {chunks, shards, zones, balance, gaps} = state;
+    this.drawIfChanged(this.chunks, chunkPictures, chunks, shards, zones, balance?.owned || {}, moved, ageOf(balance), gaps.chunks);
   }
+}
+
+/** Returns the age of the balancer's report and the sizes, unless they are current. */
+const ageOf = (balance) => (balance?.ageSeconds > CURRENT_SECONDS ? `as of ${duration(balance.ageSeconds)} ago` : "");
+
+function chunkPictures(collections, shards, zones, sizes, moved, age, gaps) {
+  const color = (shard) => `shard c${shards.indexOf(shard) % 8}`;
+  const totalOf = ({counts}) => Object.values(counts).reduce((total, count) => total + count, 0);
+  const pictures = collections.map((item) => {
+    const owned = sizes[item.ns];
+    const widths = chunkWidths(item.chunks, owned || {});
+    const strip = item.chunks.map((chunk) => h("i", {
+      class: color(chunk.shard) + (moved.includes(`${item.ns} ${chunk.min}`) ? " moved" : ""),
+      title: `${chunk.shard}: ${chunk.min} up to ${chunk.max}`, style: {flexGrow: widths.get(chunk.shard)},
+    }));
+    const ranges = zones.filter((range) => range.ns === item.ns).map((range) => h("li", {}, h("span", {class: "badge"}, range.zone), ` ${range.min} up to ${range.max}`));
+    return h("div", {class: "sharded"},
+      h("h3", {}, item.ns, h("small", {}, item.key), item.step > 1 && h("small", {}, `${plural(totalOf(item), "chunk")}, of which one in ${item.step} is drawn`)),
+      h("div", {class: "strip", role: "img", "aria-label": `${totalOf(item)} chunks`}, strip),
+      h("div", {class: "legend"}, shards.map((shard) => h("span", {},
+        h("i", {class: color(shard)}), shard, h("b", {}, full(item.counts[shard] || 0)), owned && h("small", {}, bytes(owned[shard] ?? 0))))),
+      ranges.length > 0 && h("ul", {class: "zones", "aria-label": "Zones"}, ranges));
+  });
+  const facts = [collections.length > 1 && plural(collections.length, "sharded collection"), "in shard key order, each shard as wide as its data", age && `sizes ${age}`];
+  return [h("h2", {}, "Chunks", h("small", {}, facts.filter(Boolean).join("; "))), gapNotices(gaps), h("div", {class: "scroll pictures"}, pictures)];
 }
 
 /** Returns the relative width of a chunk by shard. Only the sum of a shard's chunk sizes is known. */
@@ -171,20 +174,19 @@ function findings(items, gaps) {
       command !== "" && ` On ${runOn}: `, command !== "" && h("code", {}, command)))];
 }
 
-function balancer(enabled, pending, problems, gaps) {
+function balancer(enabled, pending, problems, age, gaps) {
   return [
-    h("h2", {}, "Balancer", h("small", {}, enabled === null ? "" : enabled ? "on" : "off")),
+    h("h2", {}, "Balancer", h("small", {}, enabled === null ? "" : enabled ? "on" : "off"), age && h("small", {}, age)),
     gapNotices(gaps),
     pending.length + problems.length === 0 && whenComplete(gaps, empty("Nothing to do.")),
-    pending.map((text) => h("p", {class: "pending"}, text)),
-    problems.map((text) => h("p", {class: "notice"}, text)),
+    h("div", {class: "scroll"}, pending.map((text) => h("p", {class: "pending"}, text)), problems.map((text) => h("p", {class: "notice"}, text))),
   ];
 }
 
-function card({name, role, members, draining, zones = []}, size) {
+function card({name, role, members, draining, zones = []}, size, age) {
   return h("section", {class: "card set", "aria-label": name},
     h("h2", {}, name, h("small", {}, draining ? `${role}, draining` : role === name ? "" : role)),
-    (size !== undefined || zones.length > 0) && h("p", {class: "facts"}, size !== undefined && `${bytes(size)} of data`,
+    (size !== undefined || zones.length > 0) && h("p", {class: "facts"}, size !== undefined && `${bytes(size)} of data${age && `, ${age}`}`,
       zones.map((zone) => h("span", {class: "badge", title: "Zone"}, zone))),
     h("ul", {}, members.map((item) => h("li", {class: conditionOf(item) === "good" ? `good ${item.role.toLowerCase()}` : conditionOf(item)},
       h("i", {class: "dot"}), h("span", {class: "address"}, item.address), h("b", {}, item.role.toLowerCase()),

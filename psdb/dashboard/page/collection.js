@@ -8,6 +8,7 @@ import {chartTab} from "./chart.js";
 import {codeField, queryKinds, setText, vocabulary} from "./code_input.js";
 import {documentsTab} from "./documents.js";
 import {errorText, gapNotices, h, loading, replace} from "./dom.js";
+import {ValueEditors} from "./editor.js";
 import {bytes, plural} from "./format.js";
 import {indexesTab} from "./indexes.js";
 import {planTab} from "./plans.js";
@@ -38,6 +39,7 @@ export class CollectionView {
   constructor(target, onChange, onError) {
     Object.assign(this, {target, onChange, onError, namespace: `${target.db}.${target.collection}`});
     this.names = vocabulary(target);
+    this.editors = new ValueEditors(this);
     this.actions = h("div", {class: "buttons"});
     this.summary = h("div", {class: "summary"});
     this.tabs = h("nav", {class: "tabs", "aria-label": "Views of the collection"});
@@ -45,7 +47,7 @@ export class CollectionView {
     this.draftNotice = h("p", {class: "notice draft", hidden: true}, "The results are those of the previous query. Press Run to apply your changes.");
     this.result = h("div", {class: "result", "aria-live": "polite"}, loading());
     const title = h("h1", {}, h("a", {href: link({db: target.db})}, `${target.db}.`), h("wbr"), target.collection);
-    this.node = h("div", {}, h("div", {class: "heading"}, title, this.actions), this.summary, this.tabs, this.form, this.draftNotice, this.result);
+    this.node = h("div", {}, h("div", {class: "heading"}, title, this.actions), this.summary, this.tabs, this.form, this.draftNotice, this.editors.unplaced, this.result);
   }
 
   get isBucket() {
@@ -173,7 +175,9 @@ export class CollectionView {
     if (request.signal.aborted) return;
     const scrollLeft = this.result.querySelector(".scroll")?.scrollLeft || 0;
     this.result.removeAttribute("aria-busy");
+    const focused = document.activeElement;
     replace(this.result, content);
+    this.editors.restore(this.result, focused);
     this.showDraft();
     this.result.querySelector(".scroll")?.scrollTo(scrollLeft, 0);
   }

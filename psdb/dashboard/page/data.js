@@ -1,8 +1,8 @@
 // The data view: the list of collections, the selected database or collection, and the drop target for files.
 
-import {bucketOf} from "./admin/files.js";
+import {bucketOf, bucketPlace, uploadFiles} from "./admin/files.js";
 import {databasePage, databasesPage, SYSTEM_DATABASES} from "./admin/namespaces.js";
-import {callApi} from "./api.js";
+import {callApi, session} from "./api.js";
 import {CollectionView} from "./collection.js";
 import {editButton, toast} from "./controls.js";
 import {empty, errorText, gapNotices, h, loading, replace} from "./dom.js";
@@ -73,12 +73,21 @@ export class DataView {
   dropped(event) {
     this.dragged(event, false);
     const {files} = event.dataTransfer;
-    if (files.length > 1) toast("Drop one file at a time.", true);
+    const isOnList = Boolean(event.target.closest("aside"));
+    if (files.length && !isOnList && session.mayEdit && this.showsBucket) {
+      const {db, bucket} = bucketPlace(this.target);
+      uploadFiles(db, bucket, () => this.refresh(), files);
+    } else if (files.length > 1) toast("Drop one file at a time.", true);
     else if (files.length) {
       // A file that is dropped on the list of collections becomes a new collection.
-      const destination = event.target.closest("aside") ? {db: this.target.db} : this.target;
+      const destination = isOnList ? {db: this.target.db} : this.target;
       importFile(files[0], destination, (target) => this.imported(target));
     }
+  }
+
+  get showsBucket() {
+    const names = this.databases.find(({name}) => name === this.target.db)?.collections || [];
+    return Boolean(this.view) && (this.view.tab === "files" || bucketOf(this.target.collection, names) !== null);
   }
 
   imported(target) {

@@ -32,15 +32,15 @@ function formatter(values, types) {
   };
 }
 
-function cell(value, format, edit) {
+function cell(value, format, editor, path) {
   if (value === undefined) return h("td", {class: "missing", title: "no such field"});
   const title = `${typeOf(value)}: ${inline(value).slice(0, CELL_CHARACTERS)}`;
-  return h("td", {}, editable(h("span", {class: `v ${value.style || "nested"}`, title}, format(value).slice(0, CELL_CHARACTERS)), edit));
+  return h("td", {}, editable(h("span", {class: `v ${value.style || "nested"}`, title}, format(value).slice(0, CELL_CHARACTERS)), editor, path));
 }
 
 /**
  * Renders the table. `heading(path)` renders a column's name, `actions(index)` the buttons of a
- * row, and `editor(index)` returns the function that edits a value of that row, if there is one.
+ * row, and `editor(index)` returns the editor of that row's values, if there is one.
  */
 export function documentTable(documents, {heading = (path) => path.join("."), actions, editor} = {}) {
   const all = columns(documents, []).map(({path, values}) => {
@@ -49,8 +49,8 @@ export function documentTable(documents, {heading = (path) => path.join("."), ac
   });
   const head = all.map(({path, types}) => h("th", {scope: "col"}, path.at(-1) === REST_FIELD ? "" : [heading(path), h("small", {class: "type"}, types.join(", "))]));
   const rows = documents.map((_, at) => {
-    const edit = editor?.(at);
-    return h("tr", {}, all.map(({path, values, format}) => cell(values[at], format, edit && ((node) => edit(path, node)))), actions && h("td", {class: "pinned"}, actions(at)));
+    const ofRow = editor?.(at);
+    return h("tr", {}, all.map(({path, values, format}) => cell(values[at], format, ofRow, path)), actions && h("td", {class: "pinned"}, actions(at)));
   });
   return h("div", {class: "card scroll documents", tabindex: 0, role: "region", "aria-label": "Documents"}, h("table", {},
     h("thead", {}, h("tr", {}, head, actions && h("th", {class: "pinned", "aria-label": "Actions"}))), h("tbody", {}, rows)));

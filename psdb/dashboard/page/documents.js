@@ -2,11 +2,12 @@
 
 import {deleteMany, updateMany} from "./admin/bulk.js";
 import {saveViewButton} from "./admin/definitions.js";
-import {callApi, changing, fetchFile, session} from "./api.js";
-import {confirmDestruction, consequences, editButton, iconButton, ofQuery, openDialog, saveFile} from "./controls.js";
+import {runPipeline} from "./admin/pipeline_output.js";
+import {callApi, fetchFile, session} from "./api.js";
+import {editButton, iconButton, ofQuery, openDialog, saveFile} from "./controls.js";
 import {documentTable} from "./document_table.js";
-import {empty, h, select} from "./dom.js";
-import {cloneDocument, deleteDocument, editDocument, editValue, insertDocument} from "./editor.js";
+import {empty, h, notice, select} from "./dom.js";
+import {cloneDocument, deleteDocument, editDocument, insertDocument} from "./editor.js";
 import {fieldName, parseExtendedJson} from "./extended_json.js";
 import {full} from "./format.js";
 import {chooseFile} from "./importing.js";
@@ -19,44 +20,39 @@ const FORMATS = [
   ["csv", "csv", "CSV, with cells that look like formulas escaped"], ["xlsx", "xlsx", "Excel workbook"],
 ];
 
-export async function documentsTab(view, signal, {mayWrite, isConfirmed}) {
+export async function documentsTab(view, signal, {mayWrite}) {
   const {skip, limit} = view.parameters;
-  const writes = mayWrite && /\$(out|merge)\b/.test(view.query().pipeline);
-  const lost = writes && !isConfirmed ? await consequences("documents", view.query()) : [];
-  if (lost.length && !signal.aborted) {
-    confirmDestruction({
-      title: "Replace the collection?", action: "Replace", describe: () => lost,
-      submit: () => { view.load({mayWrite, isConfirmed: true}); },
-    });
-    return empty("The pipeline has not been run.");
+  let page;
+  try {
+    page = await callApi("documents", {...view.query(), skip, limit}, signal);
+  } catch (error) {
+    if (error.writes && mayWrite) return runPipeline(view, signal);
+    throw error;
   }
-  const request = callApi("documents", {...view.query(), skip, limit, readOnly: !mayWrite}, signal);
-  const page = await (writes ? changing(request, {reload: false}) : request);
-  if (page.wrote) {
-    view.onChange();
-    return h("p", {class: "notice"}, "The pipeline has written its results.");
-  }
+  const warnings = page.warnings.map((text) => notice(text));
   const documents = page.documents.map(parseExtendedJson);
   const layout = Object.hasOwn(LAYOUTS, view.parameters.view) ? view.parameters.view : documents.every(isFlat) ? "table" : "list";
-  const toolbar = h("div", {class: "toolbar"}, pager(view, page, signal),
+  const toolbar = [warnings, h("div", {class: "toolbar"}, pager(view, page, signal),
     h("div", {class: "segments", role: "group", "aria-label": "Layout"}, Object.entries(LAYOUTS).map(([name, text]) => h("button",
       {"aria-pressed": String(name === layout), onclick: () => view.change({view: name})}, text))),
     h("div", {class: "buttons"},
       !view.isView && [editButton("Insert", () => insertDocument(view)), editButton("Import", () => chooseFile(view.target, () => view.refresh()))],
       view.query().pipeline ? saveViewButton(view) : session.mayEdit && !view.isView && documents.length > 0 && showsAllMatches(view)
         && ofQuery(editButton("Update all", () => updateMany(view)), editButton("Delete all", () => deleteMany(view))),
-      ofQuery(h("button", {disabled: !documents.length, onclick: () => download(view)}, "Download"))));
+      ofQuery(h("button", {disabled: !documents.length, onclick: () => download(view)}, "Download"))))];
   if (!documents.length) return [toolbar, empty(emptyReason(view, page))];
-  const actions = (at) => documentActions(view, page.keys[at], documents[at], layout);
+  const actions = (at) => documentActions(view, page.keys[at], page.documents[at], layout);
   // A projection may rename fields or move array elements, so its paths are not those of the stored document.
-  const editor = (at) => isEditable(view, page.keys[at]) && !view.parameters.projection && ((path, node) => editValue(view, page.keys[at], path, node));
+  const editor = (at) => isEditable(view, page.keys[at]) && !view.parameters.projection && view.editors.of(page.keys[at]);
   if (layout === "table") return [toolbar, documentTable(documents, {heading: (path) => sortButton(view, path), actions, editor})];
   return [toolbar, documents.map((item, at) => (layout === "json" ? json : tree)(item, actions(at), editor(at)))];
 }
 
 // A bulk change takes no skip or limit, so it would also reach documents that the results omit.
 const showsAllMatches = ({parameters}) => !Number(parameters.querySkip) && !Number(parameters.queryLimit);
-const isEditable = (view, key) => session.mayEdit && key !== null && !view.isView;
+const isStored = (view, key) => session.mayEdit && key !== null && !view.isView;
+// The server updates a time series only by its metadata, and many documents at a time.
+const isEditable = (view, key) => isStored(view, key) && view.info.kind !== "timeseries";
 
 function emptyReason(view, page) {
   if (!view.info.kind) return `The collection ${view.namespace} does not exist. Inserting or importing a document creates it.`;
@@ -92,22 +88,24 @@ function sortButton(view, path) {
     name, [" ↑", " ↓"][current]);
 }
 
-function documentActions(view, key, document, layout) {
+function documentActions(view, key, text, layout) {
   return h("div", {class: "actions"},
-    layout === "table" && iconButton("View", () => openDialog({title: "Document", content: tree(document)})),
-    isEditable(view, key) && [
-      iconButton("Edit", () => editDocument(view, key)), iconButton("Clone", () => cloneDocument(view, key)),
-      iconButton("Delete", () => deleteDocument(view, key, document)),
+    layout === "table" && iconButton("View", () => openDialog({title: "Document", content: tree(parseExtendedJson(text))})),
+    isEditable(view, key) && iconButton("Edit", () => editDocument(view, key)),
+    isStored(view, key) && [
+      iconButton("Clone", () => cloneDocument(view, key)), iconButton("Delete", () => deleteDocument(view, key, !view.parameters.projection && text)),
     ]);
 }
 
 function download(view) {
+  let request;
   openDialog({
-    title: "Download all results", action: "Download",
+    title: "Download all results", action: "Download", onCancel: () => request?.abort(),
     content: FORMATS.map(([value, , text], at) => h("label", {class: "check"}, h("input", {type: "radio", name: "format", value, checked: !at}), text)),
     submit: async ({format}) => {
       const extension = FORMATS.find(([value]) => value === format)[1];
-      saveFile(await fetchFile("download", {...view.query(), format}), `${view.namespace}.${extension}`);
+      request = new AbortController();
+      saveFile(await fetchFile("download", {...view.query(), format}, request.signal), `${view.namespace}.${extension}`);
     },
   });
 }

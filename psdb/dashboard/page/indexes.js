@@ -6,6 +6,7 @@ import {editButton, ifConsequences, openDialog, READ_ONLY, toast} from "./contro
 import {checkbox, empty, gapNotices, h, input, notice, table} from "./dom.js";
 import {bytes, full, moment} from "./format.js";
 import {link} from "./routes.js";
+import {applyUndoable} from "./undo.js";
 
 const REASONS = {
   scan: "The query scans the whole collection.",
@@ -60,8 +61,8 @@ function createIndex(view, keys) {
       checkbox("Unique", "unique"),
     ],
     preview: (values) => ifConsequences("createIndex", {...view.target, ...values}, "Create anyway"),
-    submit: async (values) => {
-      const {name} = await applyChange("createIndex", {...view.target, ...values});
+    submit: async (values, confirmed) => {
+      const {name} = await applyChange("createIndex", {...view.target, ...values, ...confirmed});
       toast(`Created the index ${name}.`);
       if (keys && view.parameters.back?.startsWith("#/data/")) location.hash = view.parameters.back;
       else view.refresh();
@@ -79,7 +80,7 @@ async function hideIndex(view, {name, hidden}) {
   }
 }
 
-function dropIndex(view, {name, keys, properties}) {
+function dropIndex(view, {name, keys, properties, version}) {
   openDialog({
     title: `Drop the index ${name}?`, action: "Drop index", danger: true,
     content: [
@@ -88,7 +89,7 @@ function dropIndex(view, {name, keys, properties}) {
       properties.some((text) => text.startsWith("expireAfterSeconds")) && notice("Documents will no longer expire."),
     ],
     submit: async () => {
-      await applyChange("dropIndex", {...view.target, name});
+      await applyUndoable("dropIndex", {...view.target, name, version});
       toast(`Dropped the index ${name}.`);
       view.refresh();
     },

@@ -8,6 +8,7 @@ import {DataView} from "./data.js";
 import {h, notice} from "./dom.js";
 import {summarize} from "./health.js";
 import {currentRoute} from "./routes.js";
+import {forgetUndo} from "./undo.js";
 
 const POLL_TIMEOUT_MS = 12_000; // the server answers within ten seconds, even without news
 const RETRY_MS = 1000;
@@ -44,8 +45,15 @@ async function navigate() {
   if (!document.getElementById("login")) route();
 }
 
+/** Returns whether the session is another one. Nothing that was shown to another user stays. */
 function updateSession({mayEdit, user, source}) {
-  const changed = mayEdit !== session.mayEdit;
+  const isOtherUser = session.user !== undefined && (user !== session.user || source !== session.source);
+  const changed = isOtherUser || mayEdit !== session.mayEdit;
+  if (isOtherUser) {
+    cluster = new ClusterView();
+    suspendDialogs()(false);
+    forgetUndo();
+  }
   Object.assign(session, {mayEdit, user, source});
   account.textContent = user && `${user}@${source}`;
   logout.hidden = !user;
@@ -76,7 +84,7 @@ function route() {
 function failed(error) {
   // Logging out reloads the page, which would discard what the user has typed into the form.
   if (isLoggingOut) return;
-  if (error instanceof LoginRequired && !error.isOutdated && !document.getElementById("login")) showLogin(error.reason);
+  if (error instanceof LoginRequired && !error.isOutdated && !document.getElementById("login")) showLogin(error);
   if (error instanceof TokenRequired && !document.getElementById("private")) showPrivate();
 }
 
@@ -89,7 +97,7 @@ function showPrivate() {
 }
 
 /** What the user has typed into a dialog is kept, in case the same user logs in again. */
-function showLogin(reason) {
+function showLogin({reason, outage}) {
   const previous = {...session};
   const resumeDialogs = suspendDialogs();
   account.textContent = "";
@@ -98,6 +106,21 @@ function showLogin(reason) {
   readOnly.hidden = true;
   setHealth("", "");
   const message = h("p", {class: "error", role: "alert"});
+  const state = h("p", {class: "error outage", role: "status"}, outage);
+  const enter = (current) => {
+    if (!form.isConnected) return;
+    updateSession(current);
+    cluster = new ClusterView();
+    route();
+    resumeDialogs(previous.user === session.user && previous.source === session.source);
+    loggedIn();
+  };
+  // The tabs of a browser share a login, and the deployment may stop or start meanwhile.
+  const watch = async () => {
+    for (await pause(RETRY_MS); form.isConnected; await pause(RETRY_MS)) {
+      await callApi("session").then(enter, (error) => { state.textContent = error.outage ?? error.message; });
+    }
+  };
   const input = (label, name, type, value) => h("label", {}, h("span", {}, label),
     h("input", {name, type, value, required: true, autocomplete: type === "password" ? "current-password" : "username"}));
   const form = h("form", {id: "login", class: "card", onsubmit: async (event) => {
@@ -105,20 +128,15 @@ function showLogin(reason) {
     message.textContent = "";
     try {
       await loggingIn(() => callApi("login", Object.fromEntries(new FormData(form))));
-      updateSession(await callApi("session"));
-      cluster = new ClusterView();
-      const isSame = previous.user === session.user && previous.source === session.source;
-      if (!isSame) data = new DataView(failed);
-      route();
-      resumeDialogs(isSame);
-      loggedIn();
+      enter(await callApi("session"));
     } catch (error) {
-      message.textContent = error.message;
+      if (error.message !== state.textContent) message.textContent = error.message;
     }
-  }}, h("h1", {}, "Log in"), Boolean(reason) && notice(reason), input("User name", "user", "text", ""), input("Password", "password", "password", ""),
+  }}, h("h1", {}, "Log in"), state, Boolean(reason) && notice(reason), input("User name", "user", "text", ""), input("Password", "password", "password", ""),
   input("Authentication database", "source", "text", "admin"), message, h("button", {class: "main"}, "Log in"));
   main.replaceChildren(form);
   form.elements.user.focus();
+  watch();
 }
 
 function setHealth(kind, text) {
@@ -141,8 +159,12 @@ async function poll() {
       const state = await callApi("news", {after}, AbortSignal.timeout(POLL_TIMEOUT_MS));
       after = state.tick;
       // A poll that began before the token was stored still reports a read-only session.
-      const isOther = state.mayEdit !== session.mayEdit || state.user !== session.user;
-      if (isOther && updateSession(await callApi("session"))) route();
+      const isOther = state.mayEdit !== session.mayEdit || state.user !== session.user || state.source !== session.source;
+      if (isOther && !document.getElementById("login") && updateSession(await callApi("session"))) {
+        route();
+        after = 0;
+        continue;
+      }
       cluster.update(state);
       if (state.sets && !state.loading) setHealth(...summarize(state));
       showWarning(state.unprotected || []);

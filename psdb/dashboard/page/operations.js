@@ -7,66 +7,81 @@ import {full, moment} from "./format.js";
 import {indexAdvice} from "./indexes.js";
 import {link, targetOf} from "./routes.js";
 
-/** The table of running requests. Its rows are updated in place, so a button keeps a click and the focus. */
+const STOP_SHOWS_MS = 2500; // the servers' next lists show that they have received a stop
+
+/**
+ * The table of running work. Its rows are updated in place, so a button keeps a click and the focus.
+ * The parts of a piece of work come and go, so any one of them identifies its row.
+ */
 export class RunningOperations {
   constructor() {
-    this.rows = new Map();
+    this.rows = [];
     this.notes = h("div");
-    this.table = table(["Duration", "Collection", "Command", "Client", ""], [new OperationRow({}).node]);
+    this.table = table(["Duration", "Collection", "Command", "Client", ""], [new OperationRow().node]);
     this.body = this.table.querySelector("tbody");
     replace(this.body);
     this.node = h("section", {class: "card", "aria-label": "Running operations"}, h("h2", {}, "Running operations"), this.notes, this.table);
   }
 
-  update(operations, gaps, refusal) {
-    const current = new Map(operations.map((operation) => [JSON.stringify(operation.parts[0]), operation]));
-    for (const [key, row] of this.rows) {
-      if (current.has(key)) continue;
-      row.node.remove();
-      this.rows.delete(key);
+  update(operations, count, gaps, refusal) {
+    const earlier = new Set(this.rows);
+    this.rows = operations.map((operation) => {
+      const row = [...earlier].find((one) => one.operation.parts.some((part) => operation.parts.includes(part))) || new OperationRow();
+      if (!earlier.delete(row)) this.body.append(row.node);
+      row.update(operation, refusal);
+      return row;
+    });
+    for (const row of earlier) {
+      // A server that does not list its operations may still be running one that was to be stopped.
+      const sources = ["The shards", ...row.operation.parts.map((part) => part.split(" ")[0])];
+      if (row.stoppedAt && gaps.some((gap) => sources.some((source) => gap.includes(source)))) this.rows.push(row);
+      else row.node.remove();
     }
-    for (const [key, operation] of current) {
-      if (!this.rows.has(key)) {
-        this.rows.set(key, new OperationRow(operation));
-        this.body.append(this.rows.get(key).node);
-      }
-      this.rows.get(key).update(operation, refusal);
-    }
-    this.table.hidden = !operations.length;
-    replace(this.notes, gapNotices(gaps), !operations.length && whenComplete(gaps, empty("No operations are running.")));
+    this.table.hidden = !this.rows.length;
+    replace(this.notes, gapNotices(gaps), !this.rows.length && whenComplete(gaps, empty("No operations are running.")),
+      count > operations.length && empty(`These are the ${operations.length} longest of ${full(count)}.`));
   }
 }
 
 class OperationRow {
-  constructor({ns, command, app, client}) {
-    const text = JSON.stringify(command);
-    this.duration = h("td", {class: "n duration"});
+  constructor() {
+    [this.duration, this.ns, this.client] = ["n duration", "", "wide"].map((name) => h("td", {class: name}));
+    this.command = h("code");
+    this.note = h("small");
     this.button = h("button", {onclick: () => this.stop()}, "Stop");
-    this.node = h("tr", {}, this.duration, h("td", {}, ns), h("td", {class: "code"}, h("code", {title: text}, text)),
-      h("td", {class: "wide"}, app || client), h("td", {}, this.button));
+    this.node = h("tr", {}, this.duration, this.ns, h("td", {class: "code"}, this.command, this.note), this.client, h("td", {}, this.button));
   }
 
   update(operation, refusal) {
+    const {ms, ns, command, app, client, progress, obstacle, killed} = operation;
+    // The client's request says most about the work, and may end before the rest does.
+    if (command !== this.command.title && (client || !this.operation?.client)) Object.assign(this.command, {title: command, textContent: command});
     Object.assign(this, {operation, refusal});
-    const isStopping = this.isStopping || operation.killed;
-    this.duration.textContent = `${(operation.ms / 1000).toFixed(1)} s`;
+    const isStopping = killed || Date.now() - this.stoppedAt < STOP_SHOWS_MS;
+    this.duration.textContent = `${(ms / 1000).toFixed(1)} s`;
+    this.ns.textContent = ns;
+    this.client.textContent = app || client || this.client.textContent;
+    const note = [progress, obstacle].filter(Boolean).join(". ");
+    if (this.note.textContent !== note) this.note.textContent = note; // which would end a selection
     this.button.firstChild.data = isStopping ? "Stopping" : "Stop";
-    Object.assign(this.button, {disabled: Boolean(refusal || isStopping), title: refusal && `It cannot be stopped: ${refusal}.`});
+    Object.assign(this.button, {hidden: Boolean(obstacle), disabled: Boolean(refusal || isStopping), title: refusal && `It cannot be stopped: ${refusal}.`});
   }
 
   async stop() {
-    this.isStopping = true;
+    this.stoppedAt = Infinity;
     this.update(this.operation, this.refusal);
     try {
-      await applyChange("stop", {parts: this.operation.parts});
+      const {remark} = await applyChange("stop", {parts: this.operation.parts});
+      this.stoppedAt = Date.now();
+      if (remark) toast(remark);
     } catch (error) {
-      this.isStopping = false;
+      this.stoppedAt = undefined;
       toast(error.message, true);
     }
   }
 }
 
-export function slowOperations(shapes, gaps) {
+export function slowOperations({shapes, count, entriesKept}, gaps) {
   const rows = shapes.map((row) => h("tr", {},
     h("td", {class: "n"}, `${full(row.totalMs)} ms`), h("td", {}, row.ns),
     h("td", {}, row.command, row.errors.map((name) => h("small", {class: "error"}, ` ${name}`))),
@@ -76,8 +91,9 @@ export function slowOperations(shapes, gaps) {
     h("td", {class: "n wide"}, examined(row)), h("td", {class: "n"}, moment(row.at))));
   const headings = ["Total", "Collection", "Command", "Slowest example", "Plan", "Runs", "Longest", "Examined → returned", "Latest"];
   return [
-    h("h2", {}, "Slow operations", h("small", {}, "by query shape, largest total time first")),
+    h("h2", {}, "Slow operations", h("small", {}, "by query shape, largest total time first", entriesKept && `, from each server's last ${entriesKept}`)),
     gapNotices(gaps),
+    count > shapes.length && empty(`These are the first ${shapes.length} of ${full(count)} shapes.`),
     h("div", {class: "slow stacked"}, table(headings, rows, whenComplete(gaps, "No slow operations."))),
   ];
 }

@@ -2,7 +2,7 @@
 
 import {session} from "./api.js";
 import {iconButton, openDialog, toast} from "./controls.js";
-import {empty, h, input, replace} from "./dom.js";
+import {empty, h, input, notice, replace} from "./dom.js";
 
 const RECENT_MAX = 20;
 const LABELS = {sort: "sort", projection: "fields", querySkip: "skip", queryLimit: "limit", collation: "collation"};
@@ -33,6 +33,10 @@ export function showQueries(view) {
   const form = openDialog({
     title: `Queries of ${view.namespace}`, action: "Save",
     content: [lists, input("Save the current query in this browser as", "name", {required: true})],
+    preview: ({name}) => {
+      const saved = load(view).saved.find((other) => other.name === name);
+      return saved && textOf(saved) !== textOf(current) && {action: "Replace", content: notice(`This replaces the saved query ${name}: `, h("code", {}, textOf(saved)))};
+    },
     submit: ({name}) => {
       change(view, "saved", (all) => [...all.filter((other) => other.name !== name), {...current, name}]);
       toast(`Saved the query ${name}.`);

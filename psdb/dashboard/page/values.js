@@ -10,48 +10,50 @@ const sizeOf = (value) => value.size ?? value.length;
 const brackets = (value) => (Array.isArray(value) ? "[]" : "{}");
 const scalar = (value, text) => h("span", {class: `v ${value.style}${text.length > LONG_CHARACTERS ? " long" : ""}`, title: value.type}, text);
 
-/** Makes a value start `edit(node)` on a double click or Enter, if there is such a function. */
-export function editable(node, edit) {
-  if (!edit) return node;
+/** Makes a value start `editor.edit(path, node)` on a double click or Enter, if there is an editor. */
+export function editable(node, editor, path) {
+  if (!editor) return node;
+  const edit = () => editor.edit(path, node);
+  node.dataset.cell = editor.cellOf(path);
   Object.assign(node, {tabIndex: 0, title: `${node.title}\nDouble-click to edit`});
-  node.addEventListener("dblclick", () => edit(node));
+  node.addEventListener("dblclick", edit);
   node.addEventListener("keydown", (event) => {
     if (event.key !== "Enter") return;
     event.preventDefault();
-    edit(node);
+    edit();
   });
   return node;
 }
 
-function treeRow(path, value, open, edit) {
+function treeRow(path, value, open, editor) {
   if (value.type === "omitted") return h("div", {class: "row"}, scalar(value, value.text));
   const label = h("span", {class: "field"}, String(path.at(-1)));
   if (value instanceof Scalar || !sizeOf(value)) {
     const text = value instanceof Scalar ? scalar(value, value.text) : h("span", {class: "v nothing"}, brackets(value));
-    return h("div", {class: "row"}, label, editable(text, edit && ((node) => edit(path, node))));
+    return h("div", {class: "row"}, label, editable(text, editor, path));
   }
   const inner = h("div", {class: "inner"});
   const isCut = [...value.values()].at(-1).type === "omitted";
   const size = `${Array.isArray(value) ? "Array" : "Object"} (${isCut ? "shortened" : sizeOf(value)})`;
   const node = h("details", {open}, h("summary", {}, label, h("span", {class: "v nothing"}, size)), inner);
   const fill = () => {
-    if (node.open && !inner.childNodes.length) inner.append(...treeRows(value, path, false, edit));
+    if (node.open && !inner.childNodes.length) inner.append(...treeRows(value, path, false, editor));
   };
   node.addEventListener("toggle", fill);
   fill();
   return node;
 }
 
-function treeRows(value, path, open, edit) {
-  return Array.from(value.entries(), ([name, item]) => treeRow([...path, name], item, open && sizeOf(item) <= OPEN_FIELDS, edit));
+function treeRows(value, path, open, editor) {
+  return Array.from(value.entries(), ([name, item]) => treeRow([...path, name], item, open && sizeOf(item) <= OPEN_FIELDS, editor));
 }
 
 /**
  * Renders a document as a tree. Small nested values start expanded if it has few fields.
- * `edit(path, node)` edits a value in place.
+ * `editor` edits a value in place; see `editable`.
  */
-export function tree(document, actions, edit) {
-  return h("article", {class: "document"}, actions, treeRows(document, [], document.size <= OPEN_FIELDS, edit));
+export function tree(document, actions, editor) {
+  return h("article", {class: "document"}, actions, treeRows(document, [], document.size <= OPEN_FIELDS, editor));
 }
 
 function appendJson(node, value, indent) {

@@ -170,3 +170,11 @@ class Page:
         """Evaluate a JavaScript expression for each matching element."""
         code = f"return page.locator(value).evaluateAll((all) => all.map(({name}) => {expression}))"
         return list(self.browser.does(code, selector))
+
+
+def editor_of(page: Page, dashboard: Dashboard) -> Page:
+    """Return the same browser's page of another dashboard, opened with its edit token."""
+    other = Page(page.browser, dashboard)
+    other.visit(dashboard.edit_url)
+    other.wait(".cluster")
+    return other

@@ -11,7 +11,7 @@ from gridfs import GridFSBucket
 from pymongo import MongoClient
 
 from e2e.dashboard.dashboards import Dashboard
-from e2e.dashboard.pages import Page
+from e2e.dashboard.pages import Page, editor_of
 from psdb.testing import ShardedCluster
 from psdb_base.errors import Code
 from support.servers import Server
@@ -67,13 +67,6 @@ def failing(client, command, skip=0):
         yield
     finally:
         fail_point(mode="off")
-
-
-def editor_of(page, dashboard):
-    page = Page(page.browser, dashboard)
-    page.visit(dashboard.edit_url)
-    page.wait(".cluster")
-    return page
 
 
 @pytest.mark.long
@@ -185,7 +178,7 @@ def test_a_failed_merge_may_have_written_some_documents(server, db):
     db.out.insert_one({"_id": 2})
     merge = "[{$merge: {into: 'out', whenMatched: 'fail'}}]"
     with Dashboard(server.uri, "--allowWrites") as dashboard:
-        assert "unknown how many" in dashboard.edit("documents", **WHERE, pipeline=merge)
+        assert "unknown how many" in dashboard.edit("runPipeline", **WHERE, pipeline=merge)
 
 
 def test_a_filter_that_was_not_run_disables_actions_and_survives_a_tab(page, db):

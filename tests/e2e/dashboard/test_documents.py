@@ -172,7 +172,8 @@ def test_an_edit_may_change_the_shard_key(dashboard: Dashboard, db: Database[Any
     version = dashboard.ask("document", **where)["version"]
     assert dashboard.edit("replace", **where, version=version, text="{_id: 1, k: 'new'}") == {}
     assert list(db.c.find()) == [{"_id": 1, "k": "new"}]
-    assert dashboard.edit("delete", **where) == {"deleted": 1}
+    version = dashboard.ask("storedDocument", **where)["version"]
+    assert dashboard.edit("delete", **where, version=version) == {"deleted": 1}
 
 
 def test_a_rejected_write_reports_its_cause(dashboard: Dashboard, db: Database[Any]) -> None:

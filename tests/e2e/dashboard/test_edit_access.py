@@ -37,7 +37,7 @@ def test_allow_writes_does_not_replace_the_token(
 
 
 def test_the_token_does_not_replace_allow_writes(dashboard: Dashboard) -> None:
-    assert "--allowWrites" in dashboard.edit("documents", **WHERE, pipeline="[{$out: 'b'}]")
+    assert "--allowWrites" in dashboard.edit("runPipeline", **WHERE, pipeline="[{$out: 'b'}]")
     assert "--allowWrites" in dashboard.edit("stop", server="", opid=1)
 
 

@@ -80,7 +80,9 @@ def test_it_is_read_only_by_default(dashboard: Dashboard, server: Server) -> Non
         assert "read-only" in dashboard.ask("stop", server="127.0.0.1:1", opid=1)
         assert client.guards.list_collection_names() == ["a"]
         with Dashboard(server.uri, "--allowWrites") as writing:
-            assert writing.edit("documents", **where, pipeline='[{$out: "b"}]')["documents"] == []
+            assert (
+                writing.edit("runPipeline", **where, pipeline='[{$out: "b"}]')["collection"] == "b"
+            )
         assert sorted(client.guards.list_collection_names()) == ["a", "b"]
 
 

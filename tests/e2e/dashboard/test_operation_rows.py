@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from psdb.dashboard.monitoring.operation_rows import (
-    is_user_operation,
-    slow_row,
-    without_router_copies,
-)
+import pytest
+
+from psdb.dashboard.monitoring.balance import Pace
+from psdb.dashboard.monitoring.operation_rows import slow_row, without_router_copies
+from psdb.dashboard.monitoring.running_work import Operation, running_work
 
 
 def row(second: float, **attr: Any) -> dict[str, Any]:
@@ -16,10 +16,73 @@ def row(second: float, **attr: Any) -> dict[str, Any]:
     return slow_row(line, "a:1")
 
 
-def test_an_operation_without_an_id_is_not_listed() -> None:
-    coordinator = {"active": True, "command": {"drop": "c"}}
-    assert not is_user_operation(coordinator)
-    assert is_user_operation(coordinator | {"opid": 1})
+def running(command: dict[str, Any], seconds: int = 5, **fields: Any) -> Operation:
+    entry = {"active": True, "ns": "a.c", "command": command, "microsecs_running": seconds * 10**6}
+    return Operation("router:1", entry | fields)
+
+
+@pytest.mark.parametrize(
+    "coordinator",
+    [
+        {"desc": "MoveChunk", "currentPhase": "section", "opid": "s:1"},
+        {
+            "desc": "ReshardingCoordinator",
+            "provenance": "moveCollection",
+            "coordinatorState": "committing",
+        },
+        {"desc": "ReshardingCoordinator", "provenance": "shardCollection"},
+        {"desc": "DropCollectionCoordinator"},
+    ],
+)
+def test_work_that_nothing_can_end_has_a_row_without_a_button(coordinator: dict[str, Any]) -> None:
+    (work,) = running_work([], [running({}, shard="s", **coordinator)])
+    assert "be stopped" in work.row()["obstacle"]
+
+
+def test_a_request_that_waits_behind_a_resharding_does_not_abort_it() -> None:
+    resharding = running(
+        {}, shard="config", desc="ReshardingCoordinator", provenance="reshardCollection"
+    )
+    waiting, other = running_work([running({"drop": "c"}, 9, opid=1)], [resharding])
+    assert waiting.way_to_stop() == "It cannot be stopped."
+    assert [step.command for step in other.way_to_stop()] == [{"abortReshardCollection": "a.c"}]
+
+
+def test_the_rest_of_a_killed_request_is_not_taken_for_the_next_one() -> None:
+    session = {"lsid": {"id": b"1"}}
+    rest = running({"find": "c"}, 9, shard="s", opid="s:1", **session)
+    found = running_work([running({"count": "c"}, 1, opid=2, **session)], [rest])
+    assert [work.parts for work in found] == [["router:1 s:1"], ["router:1 2"]]
+
+
+def test_each_index_build_is_stopped_by_itself() -> None:
+    long = {"$truncated": '{ createIndexes: "c", indexes: [ { name: "a_1", key: ...'}
+    requests = [
+        running({"createIndexes": "c", "indexes": [{"name": name}]}, opid=name)
+        for name in ("a_1", "b_1")
+    ]
+    found = running_work(requests, [running(long, shard="s", opid="s:1")])
+    assert [[step.command["op"] for step in work.way_to_stop()] for work in found] == [
+        ["s:1"],
+        ["b_1"],
+    ]
+
+
+def test_a_read_of_the_balance_that_has_waited_does_not_delay_the_next() -> None:
+    pace = Pace()
+    pace.record(0, 0.05, has_failed=False)
+    pace.record(2, 5, has_failed=False)
+    assert pace.is_due(7, is_outdated=False)
+
+
+def test_a_costly_balance_keeps_its_share_while_the_catalog_changes() -> None:
+    pace, reads = Pace(), []
+    for now in range(3000):
+        if pace.is_due(now, is_outdated=True):
+            pace.record(now, now + 1, has_failed=False)
+            reads.append(now)
+    assert reads[1] == 3
+    assert len(reads) <= 3000 / 20 + 3
 
 
 def test_a_log_line_in_mongodb_format_has_its_filter() -> None:

@@ -96,5 +96,5 @@ def test_nothing_changes_without_the_token(directory):
                 assert not dashboard.ask("session")["mayWrite"]
                 log_in(dashboard, "ada")
             assert list(client.work.c.find()) == [{"_id": "secret"}]
-            dashboard.edit("documents", **WHERE, pipeline=empty)
+            dashboard.edit("runPipeline", **WHERE, pipeline=empty)
             assert list(client.work.c.find()) == []

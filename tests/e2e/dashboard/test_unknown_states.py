@@ -101,6 +101,19 @@ def test_a_set_without_a_primary_changes_no_other_server(visitor, secured, name,
 
 
 @pytest.mark.long
+@pytest.mark.timeout(300)
+def test_an_outage_of_the_config_servers_is_named_and_adds_no_load(visitor, secured):
+    watch(visitor, "root", "8 servers, all healthy")
+    with frozen(secured, secured.addresses("config")):
+        states = list(visitor.dashboard.states(OUTAGE_SECONDS))
+        text = visitor.text("main")
+    for phrase in ("no router answers", "read preference", "a majority answers"):
+        assert phrase not in text + str(states)
+    points = [point for state in states for point in state["points"]]
+    assert [point for point in points if point["query"] or (point["readMs"] or 0) > 1000] == []
+
+
+@pytest.mark.long
 def test_a_user_logs_in_to_a_replica_set_without_a_primary(page, tmp_path):
     with Cluster(tmp_path / "data", "--replset", "rs0", "--replicas", "3", "--auth") as cluster:
         cluster.client().admin.command("createUser", "root", pwd="secret", roles=["root"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import calendar
 import uuid
 from datetime import UTC, datetime
 
@@ -55,12 +56,54 @@ def test_text_is_read_as_the_stored_type(stored, text: str, expected) -> None:
         (DAY, "2025-02-30"), (DAY, "10/11/2025"), (DAY, "1988"), (DAY, "null"), (DAY, ""),
         ("", '"unfinished'), (1, "555-0199"), (1, "1.5"), (1, "2147483648"), (1, "Long(1)"),
         (Int64(1), "9223372036854775808"), (Decimal128("1"), "1,5"), (Decimal128("1"), "1" * 35),
-        (None, "5"), (True, "1"), (KEY, 'BinData(0, "")'), ([], "{}"),
+        (1, "01067"), (True, "1"), (KEY, 'BinData(0, "")'), ([], "{}"),
     ],
 )  # fmt: skip
 def test_text_of_another_type_is_refused(stored, text: str) -> None:
     with pytest.raises(BadRequestError):
         read_like(stored, text)
+
+
+@pytest.mark.parametrize(
+    ("stored", "column", "text", "expected"),
+    [
+        (None, ["80331"], "01067", "01067"),
+        (None, ["a"], "5", "5"),
+        (None, [1, 2, "a"], "5", 5),
+        (None, [1, 2, "a"], "05", "05"),
+        (None, [1], "1.5", 1.5),
+        (None, [DAY], "2025-10-27", at(2025, 10, 27)),
+        (None, [DAY], '"soon"', "soon"),
+        (None, [], "01067", "01067"),
+        (None, [], "true", True),
+        (None, [], "two words", "two words"),
+        (1, [2.5], "119.50", 119.5),
+        (1, [2.5], "119", 119),
+        (1, [Decimal128("1")], "119.50", Decimal128("119.50")),
+        (1, [Int64(1)], "2147483648", Int64(2**31)),
+    ],
+)
+def test_the_column_decides_what_the_cell_cannot(stored, column, text: str, expected) -> None:
+    assert encode({"": read_like(stored, text, lambda _types: column)}) == encode({"": expected})
+
+
+@pytest.mark.parametrize(("example", "text"), [(1, "01067"), (DAY, "2025-02-30"), (1, "many")])
+def test_a_null_cell_refuses_what_its_column_would(example, text: str) -> None:
+    with pytest.raises(BadRequestError):
+        read_like(None, text, lambda _types: [example])
+
+
+@pytest.mark.parametrize(
+    "form", ['ISODate("{}T00:00:00Z")', 'new Date("{}")', '{{$date: "{}T00:00:00Z"}}']
+)
+@given(st.integers(1000, 9999), st.integers(1, 12), st.integers(28, 31))
+def test_a_day_that_does_not_exist_is_refused(form: str, year: int, month: int, day: int) -> None:
+    text = form.format(f"{year}-{month:02}-{day}")
+    if day <= calendar.monthrange(year, month)[1]:
+        assert read_like(DAY, text) == at(year, month, day)
+    else:
+        with pytest.raises(BadRequestError):
+            read_like(DAY, text)
 
 
 @given(st.data())

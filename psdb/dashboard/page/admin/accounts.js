@@ -4,7 +4,6 @@ import {applyChange, callApi, loggingIn, session} from "../api.js";
 import {codeField} from "../code_input.js";
 import {confirmDestruction, consequences, editButton, iconButton, ifConsequences, openDialog, toast} from "../controls.js";
 import {errorText, gapNotices, h, input, loading, replace, table, whenComplete} from "../dom.js";
-import {plural} from "../format.js";
 
 const BUILT_IN = ["read", "readWrite", "dbAdmin", "userAdmin", "dbOwner", "readAnyDatabase", "readWriteAnyDatabase", "dbAdminAnyDatabase",
   "userAdminAnyDatabase", "clusterMonitor", "clusterAdmin", "backup", "restore", "root"];
@@ -44,7 +43,7 @@ export class AccountsView {
   }
 
   async run(call, request, outcome) {
-    await applyChange(call, request);
+    await (call === "updateUser" ? updateUser(request) : applyChange(call, request));
     toast(outcome);
     this.load();
   }
@@ -74,8 +73,8 @@ export class AccountsView {
     openDialog({
       title: user ? `User ${user.name}` : "Add a user", action: user ? "Save" : "Add user", content: [!user && identity(), password, roles],
       preview: user && (() => ifConsequences("updateUser", changes(), "Save anyway")),
-      submit: ({name, db, password: text}) => (user
-        ? this.run("updateUser", {...changes(), password: text}, `Saved the user ${user.name}.`)
+      submit: ({name, db, password: text}, confirmed) => (user
+        ? this.run("updateUser", {...changes(), password: text, ...confirmed}, `Saved the user ${user.name}.`)
         : this.run("createUser", {name, db, password: text, roles: readRoles()}, `Added the user ${name}.`)),
     });
   }
@@ -85,28 +84,40 @@ export class AccountsView {
     openDialog({
       title: role ? `Role ${role.name}` : "Add a role", action: role ? "Save" : "Add role",
       content: [!role && identity(), codeField("Privileges", "privileges", role?.privileges || "", {rows: 5, placeholder: PRIVILEGES}), roles],
-      previewsAtOnce: Boolean(role), preview: role && (async () => ({content: await consequences("updateRole", {name: role.name, db: role.db})})),
-      submit: ({name = role.name, db = role.db, privileges}) => this.run(role ? "updateRole" : "createRole", {name, db, privileges, roles: readRoles()}, `Saved the role ${name}.`),
+      previewsAtOnce: Boolean(role), preview: role && (() => consequences("updateRole", {name: role.name, db: role.db})),
+      submit: ({name = role.name, db = role.db, privileges}, confirmed) => this.run(role ? "updateRole" : "createRole",
+        {name, db, privileges, roles: readRoles(), version: role?.version, ...confirmed}, `Saved the role ${name}.`),
     });
   }
 
-  dropUser({name, db, roles}) {
+  dropUser({name, db}) {
     confirmDestruction({
       title: `Drop the user ${name}?`, action: "Drop user",
-      describe: async () => [`This deletes 1 user of ${db}, with ${plural(roles.length, "role")}.`, await consequences("dropUser", {name, db})],
-      submit: () => this.run("dropUser", {name, db}, `Dropped the user ${name}.`),
+      preview: () => consequences("dropUser", {name, db}),
+      submit: (confirmed) => this.run("dropUser", {name, db, ...confirmed}, `Dropped the user ${name}.`),
     });
   }
 
-  dropRole({name, db}) {
+  dropRole({name, db, version}) {
     confirmDestruction({
-      title: `Drop the role ${name}?`, action: "Drop role", describe: () => consequences("dropRole", {name, db}),
-      submit: () => this.run("dropRole", {name, db}, `Dropped the role ${name}.`),
+      title: `Drop the role ${name}?`, action: "Drop role", preview: () => consequences("dropRole", {name, db}),
+      submit: (confirmed) => this.run("dropRole", {name, db, version, ...confirmed}, `Dropped the role ${name}.`),
     });
   }
 }
 
-/** It needs only the action `changeOwnPassword`. The session has the old password, so it is replaced. */
+/** A session has its user's old password, so a change of that password replaces it. */
+function updateUser(request) {
+  const {user, source} = session;
+  const {name, db, password} = request;
+  if (!password || name !== user || db !== source) return applyChange("updateUser", request);
+  return loggingIn(async () => {
+    await applyChange("updateUser", request);
+    await callApi("login", {user, source, password}).catch(() => {}); // otherwise the login form follows
+  });
+}
+
+/** It needs only the action `changeOwnPassword`. */
 function changePassword() {
   const {user, source} = session;
   const field = (label, name) => input(label, name, {type: "password", autocomplete: "new-password", required: true});
@@ -114,11 +125,8 @@ function changePassword() {
     title: `Change the password of ${user}`, action: "Change password", content: [field("New password", "password"), field("Repeat it", "repeated")],
     submit: async ({password, repeated}) => {
       if (password !== repeated) throw new Error("The passwords differ.");
-      await loggingIn(async () => {
-        await applyChange("updateUser", {name: user, db: source, password});
-        toast("Changed your password.");
-        await callApi("login", {user, source, password}).catch(() => {}); // otherwise the login form follows
-      });
+      await updateUser({name: user, db: source, password});
+      toast("Changed your password.");
     },
   });
 }

@@ -1,14 +1,13 @@
 // The dialogs that update or delete all documents that match the filter.
 
-import {applyChange, callApi} from "../api.js";
+import {callApi} from "../api.js";
 import {codeField, pipelineKinds} from "../code_input.js";
 import {confirmDestruction, openDialog, toast} from "../controls.js";
 import {documentTable} from "../document_table.js";
 import {empty, h} from "../dom.js";
 import {inline, parseExtendedJson} from "../extended_json.js";
 import {plural} from "../format.js";
-
-const PREVIEW_DOCUMENTS = 3;
+import {applyUndoable} from "../undo.js";
 
 const selection = (view) => ({...view.target, filter: view.query().filter.trim() || "{}", collation: view.query().collation});
 const filterText = ({filter, collation}) => h("p", {}, "Filter: ", h("code", {}, filter), Boolean(collation) && [", collation: ", h("code", {}, collation)]);
@@ -40,12 +39,12 @@ export function updateMany(view) {
       h("details", {}, h("summary", {}, "Options"), codeField("Array filters", "arrayFilters", "", {names: view.names, kinds: ["query"], placeholder: '[{ "item.qty": { $gt: 1 } }]'})),
     ],
     preview: async (values) => {
-      const {count, changes} = await callApi("previewUpdate", {...selected, ...values});
+      const {count, basis, changes} = await callApi("previewUpdate", {...selected, ...values});
       const matches = h("p", {class: "detected"}, `The filter matches ${plural(count, "document")}.`, count > changes.length && ` These are the first ${changes.length}.`);
-      return {action: `Update ${plural(count, "document")}`, content: h("div", {class: "preview"}, matches, changes.map((pair) => change(pair.map(parseExtendedJson))))};
+      return {action: `Update ${plural(count, "document")}`, confirmed: {basis}, content: h("div", {class: "preview"}, matches, changes.map((pair) => change(pair.map(parseExtendedJson))))};
     },
-    submit: async (values) => {
-      const {matched, modified} = await applyChange("updateMany", {...selected, ...values});
+    submit: async (values, confirmed) => {
+      const {matched, modified} = await applyUndoable("updateMany", {...selected, ...values, ...confirmed}, {isWrite: true});
       toast(`Changed ${modified === matched ? "" : `${modified} of `}${plural(matched, "document")}.`);
       view.refresh();
     },
@@ -56,12 +55,15 @@ export function deleteMany(view) {
   const selected = selection(view);
   confirmDestruction({
     title: `Delete documents of ${view.namespace}?`, action: "Delete documents",
-    describe: async () => {
-      const [{count}, {documents}] = await Promise.all([callApi("count", selected), callApi("documents", {...selected, limit: PREVIEW_DOCUMENTS})]);
-      return [`This deletes ${plural(count, "document")}.`, filterText(selected), count > 0 && documentTable(documents.map(parseExtendedJson))];
+    preview: async () => {
+      const {count, basis, documents} = await callApi("previewDelete", selected);
+      const first = count > documents.length && empty(`These are the first ${documents.length}.`);
+      const content = [`This deletes ${plural(count, "document")}.`, filterText(selected), count > 0 && documentTable(documents.map(parseExtendedJson)), first];
+      return {content, confirmed: {basis}};
     },
-    submit: async () => {
-      toast(`Deleted ${plural((await applyChange("deleteMany", selected)).deleted, "document")}.`);
+    submit: async (confirmed) => {
+      const {deleted} = await applyUndoable("deleteMany", {...selected, ...confirmed}, {isWrite: true});
+      toast(`Deleted ${plural(deleted, "document")}.`);
       view.refresh();
     },
   });

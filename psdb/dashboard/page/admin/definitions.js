@@ -43,7 +43,7 @@ async function violations(view, validator, {signal, target}) {
   }
 }
 
-function editValidator(view, {validator, level, action}) {
+function editValidator(view, {validator, level, action, version}) {
   const result = h("div", {class: "preview"});
   const check = async () => replace(result, await violations(view, form.elements.validator.value.trim() || "{}", {target: "_blank"}));
   const form = openDialog({
@@ -54,7 +54,7 @@ function editValidator(view, {validator, level, action}) {
         h("button", {type: "button", onclick: check}, "Check documents")), result,
     ],
     submit: async (values) => {
-      await applyChange("setValidator", {...view.target, ...values});
+      await applyChange("setValidator", {...view.target, ...values, version});
       toast("Saved the validator.");
       view.refresh();
     },
@@ -63,13 +63,13 @@ function editValidator(view, {validator, level, action}) {
 
 const pipelineField = (view, text) => codeField("Pipeline", "pipeline", text, {names: view.names, kinds: pipelineKinds, rows: 6});
 
-function editView(view, {viewOn, pipeline}) {
+function editView(view, {viewOn, pipeline, version}) {
   openDialog({
     title: `Definition of ${view.namespace}`, action: "Save",
     content: [input("Source collection", "viewOn", {value: viewOn, required: true}), pipelineField(view, pipeline)],
     preview: () => ifConsequences("setView", view.target, "Save anyway"),
-    submit: async (values) => {
-      await applyChange("setView", {...view.target, ...values});
+    submit: async (values, confirmed) => {
+      await applyChange("setView", {...view.target, ...values, version, ...confirmed});
       toast("Saved the view.");
       view.refresh();
     },

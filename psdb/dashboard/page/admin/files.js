@@ -1,10 +1,11 @@
 // The Files tab of a GridFS bucket.
 
-import {applyChange, callApi, changing, fetchFile, session, UPLOAD_BYTES_MAX, uploadFile} from "../api.js";
+import {callApi, changing, fetchFile, session, UPLOAD_BYTES_MAX, uploadFile} from "../api.js";
 import {confirmDestruction, consequences, editButton, openDialog, saveFile, toast} from "../controls.js";
 import {h, input, table} from "../dom.js";
-import {bytes, full, moment, plural} from "../format.js";
+import {bytes, full, moment} from "../format.js";
 import {link} from "../routes.js";
+import {applyUndoable} from "../undo.js";
 
 /** Returns the bucket's name if a collection holds the files of one, given its database's collections. */
 export function bucketOf(collection, names) {
@@ -13,7 +14,7 @@ export function bucketOf(collection, names) {
 }
 
 const fileNames = (files) => [...files].map((file) => file.name).join(", ");
-const bucketPlace = ({db, collection}) => ({db, bucket: collection.replace(/\.files$/, "")});
+export const bucketPlace = ({db, collection}) => ({db, bucket: collection.replace(/\.files$/, "")});
 
 export async function filesTab(view, signal) {
   const where = bucketPlace(view.target);
@@ -35,30 +36,31 @@ export async function filesTab(view, signal) {
   ];
 }
 
-/** `done(bucket)` is called after files were stored. */
-export function uploadButton(db, bucket, done) {
-  return editButton("Upload file", () => {
-    const chooser = h("input", {type: "file", multiple: true, required: true, "aria-label": "Files"});
-    const stored = new Set(); // a second attempt after a failure must not repeat these
-    openDialog({
-      title: `Upload files to ${db}`, action: "Upload", content: [chooser, input("GridFS bucket", "bucket", {value: bucket, required: true})],
-      submit: async (values) => {
-        const large = [...chooser.files].find((file) => file.size > UPLOAD_BYTES_MAX);
-        if (large) throw new Error(`${large.name} is larger than 256 MiB. Use mongofiles.`);
-        for (const file of [...chooser.files].filter((item) => !stored.has(item))) {
-          try {
-            await changing(uploadFile("uploadFile", file, {db, ...values, type: file.type}));
-          } catch (error) {
-            if (stored.size) window.dispatchEvent(new Event("stale"));
-            error.message = `${file.name}: ${error.message}${stored.size ? ` (Already uploaded: ${fileNames(stored)}.)` : ""}`;
-            throw error;
-          }
-          stored.add(file);
+export const uploadButton = (db, bucket, done) => editButton("Upload file", () => uploadFiles(db, bucket, done));
+
+/** Opens the dialog, with the `dropped` files chosen. `done(bucket)` is called after files were stored. */
+export function uploadFiles(db, bucket, done, dropped) {
+  const chooser = h("input", {type: "file", multiple: true, required: true, "aria-label": "Files"});
+  if (dropped) chooser.files = dropped;
+  const stored = new Set(); // a second attempt after a failure must not repeat these
+  openDialog({
+    title: `Upload files to ${db}`, action: "Upload", content: [chooser, input("GridFS bucket", "bucket", {value: bucket, required: true})],
+    submit: async (values) => {
+      const large = [...chooser.files].find((file) => file.size > UPLOAD_BYTES_MAX);
+      if (large) throw new Error(`${large.name} is larger than 256 MiB. Use mongofiles.`);
+      for (const file of [...chooser.files].filter((item) => !stored.has(item))) {
+        try {
+          await changing(uploadFile("uploadFile", file, {db, ...values, type: file.type}));
+        } catch (error) {
+          if (stored.size) window.dispatchEvent(new Event("stale"));
+          error.message = `${file.name}: ${error.message}${stored.size ? ` (Already uploaded: ${fileNames(stored)}.)` : ""}`;
+          throw error;
         }
-        toast(`Uploaded ${fileNames(stored)}.`);
-        done(values.bucket);
-      },
-    });
+        stored.add(file);
+      }
+      toast(`Uploaded ${fileNames(stored)}.`);
+      done(values.bucket);
+    },
   });
 }
 
@@ -72,9 +74,9 @@ async function download(where, {key, name}) {
 
 function remove(view, where, file) {
   confirmDestruction({
-    title: `Delete ${file.name}?`, action: "Delete file", describe: () => `This deletes 1 file of ${bytes(file.bytes)}.`,
+    title: `Delete ${file.name}?`, action: "Delete file", preview: () => ({content: `This deletes 1 file of ${bytes(file.bytes)}.`}),
     submit: async () => {
-      await applyChange("deleteFile", {...where, key: file.key});
+      await applyUndoable("deleteFile", {...where, key: file.key, version: file.version});
       toast(`Deleted ${file.name}.`);
       view.refresh();
     },
@@ -85,9 +87,9 @@ export function dropBucket({target}) {
   const {db, bucket} = bucketPlace(target);
   confirmDestruction({
     title: `Drop the bucket ${db}.${bucket}?`, action: "Drop bucket",
-    describe: async () => [`This deletes ${plural((await callApi("files", {db, bucket})).count, "file")}.`, await consequences("dropCollection", target)],
-    submit: async () => {
-      await applyChange("dropBucket", {db, bucket});
+    preview: () => consequences("dropBucket", {db, bucket}),
+    submit: async (confirmed) => {
+      await applyUndoable("dropBucket", {db, bucket, ...confirmed});
       toast(`Dropped the bucket ${bucket}.`);
       location.hash = link({db});
     },

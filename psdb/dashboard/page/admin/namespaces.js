@@ -6,6 +6,7 @@ import {confirmDestruction, consequences, editButton, openDialog, toast} from ".
 import {gapNotices, h, input, table, whenComplete} from "../dom.js";
 import {bytes, full, plural} from "../format.js";
 import {link} from "../routes.js";
+import {applyUndoable} from "../undo.js";
 import {bucketOf, dropBucket, uploadButton} from "./files.js";
 
 export const SYSTEM_DATABASES = new Set(["admin", "config", "local"]);
@@ -66,13 +67,9 @@ function createCollection(db) {
 function dropDatabase(db) {
   confirmDestruction({
     title: `Drop the database ${db}?`, action: "Drop database", typed: db,
-    describe: async () => {
-      const {collections, gap} = await callApi("database", {db});
-      const isKnown = !gap && collections.every(({kind, count}) => kind === "view" || count !== undefined);
-      return `This deletes ${counted(collections, gap)} with ${isKnown ? plural(sum(collections, "count"), "document") : "an unknown number of documents"}.`;
-    },
-    submit: async () => {
-      await applyChange("dropDatabase", {db});
+    preview: () => consequences("dropDatabase", {db}),
+    submit: async (confirmed) => {
+      await applyUndoable("dropDatabase", {db, ...confirmed});
       toast(`Dropped the database ${db}.`);
       location.hash = link({});
     },
@@ -92,9 +89,9 @@ export function collectionActions(view) {
 function renameCollection({target, namespace}) {
   openDialog({
     title: `Rename ${namespace}`, action: "Rename", content: input("New name", "name", {value: target.collection, required: true}),
-    previewsAtOnce: true, preview: async () => ({content: await consequences("renameCollection", target)}),
-    submit: async ({name}) => {
-      await applyChange("renameCollection", {...target, name});
+    previewsAtOnce: true, preview: () => consequences("renameCollection", target),
+    submit: async ({name}, confirmed) => {
+      await applyChange("renameCollection", {...target, name, ...confirmed});
       toast(`Renamed ${target.collection} to ${name}.`);
       location.hash = link({db: target.db, collection: name});
     },
@@ -104,11 +101,9 @@ function renameCollection({target, namespace}) {
 function dropCollection({target, namespace, isView}) {
   confirmDestruction({
     title: `Drop ${namespace}?`, action: isView ? "Drop view" : "Drop collection",
-    describe: async () => [
-      isView ? "This deletes the view, but none of the documents that it shows." : `This deletes ${plural((await callApi("count", target)).count, "document")} and all indexes.`,
-      await consequences("dropCollection", target)],
-    submit: async () => {
-      await applyChange("dropCollection", target);
+    preview: () => consequences("dropCollection", target),
+    submit: async (confirmed) => {
+      await applyUndoable("dropCollection", {...target, ...confirmed});
       toast(`Dropped ${namespace}.`);
       location.hash = link({db: target.db});
     },

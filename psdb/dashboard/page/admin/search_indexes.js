@@ -44,22 +44,22 @@ export function createSearchIndex(view) {
   type.addEventListener("change", () => Object.values(EXAMPLES).includes(definition.value) && setText(definition, EXAMPLES[type.value]));
 }
 
-function edit(view, {name, definition}) {
+function edit(view, {name, definition, version}) {
   openDialog({
     title: `Search index ${name}`, action: "Save", content: definitionField(view, definition),
     submit: async (values) => {
-      await applyChange("updateSearchIndex", {...view.target, name, ...values});
+      await applyChange("updateSearchIndex", {...view.target, name, version, ...values});
       toast(`Saved the search index ${name}.`);
       view.refresh();
     },
   });
 }
 
-function drop(view, {name}) {
+function drop(view, {name, version}) {
   confirmDestruction({
-    title: `Drop the search index ${name}?`, action: "Drop index", describe: () => "Searches that use this index will find nothing.",
+    title: `Drop the search index ${name}?`, action: "Drop index", preview: () => ({content: "Searches that use this index will find nothing."}),
     submit: async () => {
-      await applyChange("dropSearchIndex", {...view.target, name});
+      await applyChange("dropSearchIndex", {...view.target, name, version});
       toast(`Dropped the search index ${name}.`);
       view.refresh();
     },
