@@ -1,8 +1,7 @@
 """What `psdb undo` asks of a server: to mark its log entries, and to check a document's bytes.
 
-The mark tells a later undo which writes have been reversed; see `psdb.recovery.undo.selection`. It
-travels in a command's `comment`, which every router passes on. A server that does not know the mark
-logs ordinary writes, which a later undo treats as conflicts.
+The mark identifies the reversed writes for a later undo; see `psdb.recovery.undo.selection`. It
+travels in a command's `comment`, which every router passes on.
 
 The check travels in the constants of a replacement, which any other server refuses. It therefore
 cannot be ignored.

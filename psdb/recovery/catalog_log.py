@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import Final
 
 from msgspec import Struct
@@ -59,12 +59,14 @@ def effects_on(ns: str, lines: Iterable[bytes]) -> Iterator[tuple[bytes, Effect]
             yield from ((line, one) for one in effects if one.ns == ns and one.op != "c")
 
 
-def coordinated_changes(lines: Iterable[bytes]) -> list[CoordinatedChange]:
-    """Return the changes that begin in a log, oldest first."""
+def coordinated_changes(
+    lines: Iterable[bytes], names: Container[str] = CATALOG_CHANGES
+) -> list[CoordinatedChange]:
+    """Return the changes of some kinds that begin in a log, oldest first."""
     changes: list[CoordinatedChange] = []
     running: dict[int, CoordinatedChange] = {}
     for line, effect in effects_on(_COORDINATORS, lines):
-        if effect.op == "i" and (state := effect.document) and _command(state) in CATALOG_CHANGES:
+        if effect.op == "i" and (state := effect.document) and _command(state) in names:
             times, target = entry_times(line), state.get("to", "")
             running[effect.rid] = CoordinatedChange(_command(state), state["_id"], *times, target)
             changes.append(running[effect.rid])

@@ -6,7 +6,7 @@ commands, and possibly on several shards. `psdb journal` needs to know where it 
 The first entry of a command has no such field, so the common command of one entry pays nothing.
 Its later entries name the first by its cluster time. A router that splits a command supplies a
 name of its own, which all entries on all shards then have. Both kinds of name
-show when the command began, so a reader can tell whether a trimmed log has all of it.
+show when the command began, so a reader can determine whether a trimmed log has all of it.
 """
 
 from __future__ import annotations

@@ -132,6 +132,21 @@ class Completion:
             report.fail(text)
 
 
+def is_redefined(present: Definition, index: str, since: CatalogEffect) -> bool:
+    """Return whether an index, or with an empty name the options, differ from before a change.
+
+    An index that is missing now does not count; only a drop can have removed it.
+    """
+    before = since.change["spec"] if since.verb == "dropIndexes" else since.change.get("before")
+    if not index:
+        earlier = definitions.from_listing({"name": present.name, "options": before}, [])
+        return bool(definitions.differences(earlier, replace(present, indexes={})))
+    if index not in present.indexes or before is None:
+        return index in present.indexes
+    earlier = definitions.from_listing({"name": present.name}, [before])
+    return bool(definitions.changed_fields(earlier.indexes[index], present.indexes[index]))
+
+
 def without_expiry(definition: Definition) -> Definition:
     indexes = {name: _without_expiry(spec) for name, spec in definition.indexes.items()}
     return replace(definition, options=_without_expiry(definition.options), indexes=indexes)

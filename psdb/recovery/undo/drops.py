@@ -143,7 +143,7 @@ class Drops:
             if count < 0 and "count" in drop.change:
                 raise CommandError(
                     f"the journal of {log.source.path} has more documents of {dropped.ns} than "
-                    "were dropped, so it cannot tell which to return; use psdb restore"
+                    "were dropped, so those to return cannot be identified; use psdb restore"
                 )
             dropped.unknown += max(0, count)
             if dropped.uuid in owned and not (row := owned[dropped.uuid].row).get("unsplittable"):

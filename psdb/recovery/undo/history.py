@@ -54,7 +54,7 @@ class History:
         self._bases, self._lineage, self._collated = bases, mistake.lineage, collated
         self._replay = Replay()
         self._numbers: defaultdict[Part, int] = defaultdict(count().__next__)
-        self._wanted = defaultdict(set, {part: set(rids) for part, rids in mistake.records.items()})
+        self._wanted = defaultdict(dict, {part: {**ids} for part, ids in mistake.records.items()})
         self._prepared_marks: dict[str, str] = {}
         self._sequence = count()
         self.partly_selected: set[str] = set()
@@ -99,18 +99,19 @@ class History:
                 wanted, is_collated = self._wanted[part], uuid in self._collated
             if not is_affected:
                 continue
-            # A migration can copy a document before the mistake, and commit after it.
-            may_matter = is_recent or entry.is_move(effect)
-            if is_recent and entry.is_move(effect):
-                self.has_moves = True
+            is_move = entry.is_move(effect)
+            self.has_moves |= is_recent and is_move
             if is_recent and is_collated and not mistake.selects(entry, position):
                 self._collated.add(collection, entry, position)
             if effect.rid not in wanted:
-                if not may_matter or effect.identity not in self._identities[collection]:
+                # A migration can copy a document before the mistake, and commit after it.
+                if not (is_recent or is_move):
                     continue
-                wanted.add(effect.rid)
+                if (identity := effect.identity) not in self._identities[collection]:
+                    continue
+                wanted[effect.rid] = identity
             step = self._step(entry, position) if is_recent else None
-            note = msgpack.encode((collection, effect.identity, step)) if step else _NO_STEP
+            note = msgpack.encode((collection, wanted[effect.rid], step)) if step else _NO_STEP
             self._replay.add(self._numbers[part], effect, note)
 
     def _step(self, entry: Entry, position: int) -> Step | None:
@@ -123,10 +124,10 @@ class History:
         elif not entry.is_write(effect):
             return None
         return Step(
-            entry.write(position),
+            write := entry.write(position),
             (entry.written_at(position) << 64 | next(self._sequence)).to_bytes(16),
             entry.log.name,
-            mistake.selects(entry, position),
+            mistake.includes(write),
             entry.is_transaction,
             mark,
             bytes(effect.k),

@@ -7,7 +7,9 @@ from collections.abc import Sequence
 
 from psdb.recovery.catalog_log import CATALOG_CHANGES, END_OF_TIME, outermost
 from psdb.recovery.journal_listing import Command, MemberLog, Operation, command_name
+from psdb.recovery.times import cluster_text
 from psdb.recovery.undo.entries import Entry, RawEffect
+from psdb.recovery.undo.external_stays import NEVER, Stay, external_stays
 from psdb.recovery.undo.lineage import (
     CATALOG_EFFECT,
     CatalogEffect,
@@ -17,7 +19,7 @@ from psdb.recovery.undo.lineage import (
     is_staging,
     is_temporary,
 )
-from psdb.recovery.undo.selection import OneCommand, Selection, TimeRange, digest_of
+from psdb.recovery.undo.selection import OneCommand, Selection, TimeRange, Write, digest_of
 from psdb.terminal.errors import CommandError
 from psdb_base.collection_definitions import is_copied
 from psdb_server.arguments.namespaces import OUT_PREFIX, RENAME_SUFFIX
@@ -35,7 +37,7 @@ class Mistake:
         operation: The command, unless a range of time is selected.
         written: The former names of the collections whose documents it changed.
         identities: The sort keys of the `_id` of those documents, by collection.
-        records: Their record ids.
+        records: The same keys, by record id.
         transactions: The commit times of its transactions, by their digests.
         prepared: Those of them that may span shards.
         drops: The command's drops on each shard, by the UUID of the collection.
@@ -53,7 +55,7 @@ class Mistake:
         )
         self.written: dict[str, str] = {}
         self.identities: defaultdict[str, set[bytes]] = defaultdict(set)
-        self.records: defaultdict[Part, set[int]] = defaultdict(set)
+        self.records: defaultdict[Part, dict[int, bytes]] = defaultdict(dict)
         self.transactions: dict[str, int] = {}
         self.prepared: set[str] = set()
         self.drops: dict[bytes, list[CatalogEffect]] = {}
@@ -70,6 +72,9 @@ class Mistake:
             self._read(log)
         self.lineage = Lineage(self._catalog, self._coordinated)
         self._resolve_runs()
+        for log in (one for one in logs if one.source.is_config_server):
+            for stay in filter(self._overlaps, external_stays(log.lines())):
+                raise CommandError(_external_refusal(stay))
         self.drops = {uuid: some for uuid, some in self.drops.items() if _is_user_data(some)}
         if self.operation and not (self.written or self.drops or self.dropped_indexes):
             raise CommandError(
@@ -79,8 +84,10 @@ class Mistake:
 
     def selects(self, entry: Entry, position: int) -> bool:
         """Return whether an effect is one of the writes to reverse."""
-        is_write = not self._is_catalog_change and entry.is_write(entry.effects[position])
-        return is_write and self.selection.includes(entry.write(position))
+        return entry.is_write(entry.effects[position]) and self.includes(entry.write(position))
+
+    def includes(self, write: Write) -> bool:
+        return not self._is_catalog_change and self.selection.includes(write)
 
     def is_continued_by(self, log: MemberLog, line: bytes) -> bool:
         """Return whether a later entry belongs to it. A command can outlive its client."""
@@ -111,6 +118,22 @@ class Mistake:
                 found.setdefault(self.lineage.present_name(one.new_name, one.at + 1), one)
         return found
 
+    def redefinitions_in_range(self) -> dict[tuple[str, str], CatalogEffect]:
+        """Return the first such change of each index, and of the options, of older collections.
+
+        A key is the present name of the collection, and that of the index or an empty string.
+        """
+        found: dict[tuple[str, str], CatalogEffect] = {}
+        created: set[bytes] = set()
+        for one in self._catalog_changes_in_range():
+            uuid, change = one.effect.uuid, one.change
+            if one.verb == "create":
+                created.add(uuid)
+            elif uuid not in created and ("spec" in change or "before" in change):
+                index = change["spec"]["name"] if "spec" in change else ""
+                found.setdefault((self.lineage.collection(uuid, one.effect.ns, one.at), index), one)
+        return found
+
     def _catalog_changes_in_range(self) -> list[CatalogEffect]:
         if not isinstance(chosen := self.selection, TimeRange) or chosen.kinds:
             return []
@@ -121,6 +144,17 @@ class Mistake:
             if chosen.has_namespace(one.effect.ns)
             or (one.is_rename and chosen.has_namespace(one.new_name))
         ]
+
+    def _overlaps(self, stay: Stay) -> bool:
+        """Return whether it selects writes to a database while that was on an external shard."""
+        names = set(self.written.values())
+        if isinstance(chosen := self.selection, TimeRange):
+            known = (stay.db, *(one.effect.ns for one in self.lineage.effects))
+            names.update(filter(chosen.has_namespace, known))
+            meets = chosen.since.excludes(*stay.ended) and not chosen.until.excludes(*stay.began)
+        else:
+            meets = stay.began[0] <= self.start <= stay.ended[0]
+        return meets and any(ns.partition(".")[0] == stay.db for ns in names)
 
     def _may_select(self, line: bytes) -> bool:
         if self.operation is not None:
@@ -161,7 +195,7 @@ class Mistake:
                 if effect.ui not in runs:
                     _check_writable(effect)
                     runs[effect.ui] = _Run(entry, effect)
-                runs[effect.ui].add(effect)
+                runs[effect.ui].identities[effect.rid] = effect.identity
                 self.start = min(self.start, entry.written_at(position))
         if not runs:
             return
@@ -181,8 +215,8 @@ class Mistake:
             run = self._runs.pop()
             collection = self.lineage.collection(run.uuid, run.ns, run.at)
             self.written.setdefault(collection, run.ns)
-            self.identities[collection].update(run.identities)
-            self.records[self.lineage.part(run.log, run.uuid, run.index)].update(run.rids)
+            self.identities[collection].update(run.identities.values())
+            self.records[self.lineage.part(run.log, run.uuid, run.index)].update(run.identities)
 
     def _add_catalog_effect(self, one: CatalogEffect, *, is_own: bool) -> None:
         self._catalog.append(one)
@@ -205,17 +239,12 @@ class Mistake:
 class _Run:
     """The selected writes of one entry to one collection."""
 
-    __slots__ = ("at", "identities", "index", "log", "ns", "rids", "uuid")
+    __slots__ = ("at", "identities", "index", "log", "ns", "uuid")
 
     def __init__(self, entry: Entry, first: RawEffect) -> None:
         self.log, self.index, self.at = entry.log, entry.index, entry.span.first
         self.uuid, self.ns = bytes.fromhex(first.ui), first.ns
-        self.rids: list[int] = []
-        self.identities: list[bytes] = []
-
-    def add(self, effect: RawEffect) -> None:
-        self.rids.append(effect.rid)
-        self.identities.append(effect.identity)
+        self.identities: dict[int, bytes] = {}
 
 
 def _check_writable(effect: RawEffect) -> None:
@@ -224,6 +253,14 @@ def _check_writable(effect: RawEffect) -> None:
         raise CommandError(f"writes to the time series {effect.ns} cannot be undone")
     if name.startswith("system.") or db in ("config", "local"):
         raise CommandError(f"writes to the system collection {effect.ns} cannot be undone")
+
+
+def _external_refusal(stay: Stay) -> str:
+    until = "" if stay.ended == NEVER else f" until {cluster_text(stay.ended[0])}"
+    return (
+        f"the database {stay.db} was on an external shard{until}, and no journal has the writes of "
+        "that period; select only writes outside it"
+    )
 
 
 def _is_user_data(drops: list[CatalogEffect]) -> bool:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from pymongo import MongoClient
 
 from psdb.recovery.times import cluster_text
 from psdb.recovery.undo import paths, targets
-from psdb.recovery.undo.definitions import Completion
+from psdb.recovery.undo.definitions import Completion, is_redefined
 from psdb.recovery.undo.lineage import CatalogEffect, is_staging, is_temporary
 from psdb.recovery.undo.losses import Losses
 from psdb.recovery.undo.mistake import Mistake
@@ -20,7 +20,11 @@ from psdb.recovery.undo.report import TITLE, Report, Tally, counted, say
 from psdb.recovery.undo.reversal import Reversal
 from psdb.recovery.undo.selection import REBUILDING
 from psdb.recovery.undo.writer import Writer, batches
+from psdb.terminal.errors import CommandError
 from psdb.terminal.progress import Progress
+
+_SERVER_VERSION_MIN: Final = (0, 11)
+"""The first version that implements `psdb_base.undo_marks`."""
 
 
 class Plan:
@@ -38,6 +42,7 @@ class Plan:
         losses: Losses,
         ignored: Collection[paths.Path],
     ) -> None:
+        _check_version(client)
         self._client, self._mistake, self._losses = client, mistake, losses
         # An empty collection in their place would only take the name from an undo with a backup.
         self._lost = [one for one in losses.dropped if one.is_lost]
@@ -60,7 +65,7 @@ class Plan:
             for one in mistake.drops_in_range()
             if not self._has_returned(one)
         ]
-        self._unreversed += _unreversed_renames(mistake)
+        self._unreversed += _unreversed_renames(mistake) + self._unreversed_definitions()
         self.total = 0
         self.lacks_history = losses.is_partial or bool(losses.unknown)
         self.lacks_history |= any(one.options is None for one in losses.dropped)
@@ -79,6 +84,18 @@ class Plan:
         return present is not None and (
             drop.verb == "drop" or drop.change["index"] in present.indexes
         )
+
+    def _unreversed_definitions(self) -> list[str]:
+        found = []
+        for (ns, index), one in self._mistake.redefinitions_in_range().items():
+            present = None if is_staging(ns) else targets.look_up(self._client, ns)
+            if present is not None and is_redefined(present, index, one):
+                part = f"the index {index}" if index else "the options"
+                found.append(
+                    f"the {one.verb} at {cluster_text(one.at)} has changed {part} of {ns}, which a "
+                    "range does not reverse"
+                )
+        return found
 
     @property
     def shortfalls(self) -> list[str]:
@@ -131,6 +148,17 @@ class Plan:
             if losses.has_continued():
                 report.fail("The command was still running. Repeat the undo when it has ended.")
         return report
+
+
+def _check_version(client: MongoClient[Any]) -> None:
+    """Refuse an older server. A router represents its shards, since routers are upgraded last."""
+    # Without the required login the reply may omit the version, and the next request fails.
+    version = client.admin.command("buildInfo").get("psdb", {}).get("version")
+    if version and tuple(map(int, version.split(".")[:2])) < _SERVER_VERSION_MIN:
+        raise CommandError(
+            f"the server runs PSDB {version}, which cannot check or mark the writes of an undo, so "
+            "nothing was changed; upgrade it, and repeat the command"
+        )
 
 
 def _unreversed_renames(mistake: Mistake) -> list[str]:

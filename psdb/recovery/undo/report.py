@@ -1,4 +1,4 @@
-"""What an undo tells its user: the counts, some examples, and the documents that cannot return."""
+"""The output of an undo: the counts, some examples, and the documents that cannot return."""
 
 from __future__ import annotations
 
@@ -54,6 +54,7 @@ class Tally:
         self._counts: Counter[tuple[str, str]] = Counter()
         self._examples: dict[tuple[str, str], list[str]] = {}
         self._conflicts: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        self._ignorable: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self.total = self.writes = self.obstacles = 0
 
     def add(self, reversals: Sequence[Reversal]) -> None:
@@ -71,6 +72,8 @@ class Tally:
         self._counts[row] += 1
         if reversal.conflicts:
             self._conflicts[row[0]].update(map(".".join, reversal.conflicts))
+        if reversal.has_other_fields:
+            self._ignorable[row[0]].update(map(".".join, reversal.conflicts))
         if self._counts[row] <= _EXAMPLES and (reversal.writes or reversal.obstacle):
             self._examples.setdefault(row, []).append(_example(reversal))
 
@@ -85,9 +88,9 @@ class Tally:
                 say(f"{ns}: {field} has changed since in {counted(number)}")
             if len(fields) > _FIELDS_SHOWN:
                 say(f"{ns}: so have {counted(len(fields) - _FIELDS_SHOWN, 'other field')}")
-            ((field, _),) = fields.most_common(1)
-            flag = shlex.quote(f"--ignoreField={field}")
-            say(f"If the other fields do not depend on it, {flag} reverts them and keeps it.")
+            for field, _ in self._ignorable[ns].most_common(1):
+                flag = shlex.quote(f"--ignoreField={field}")
+                say(f"If the other fields do not depend on it, {flag} reverts them and keeps it.")
 
 
 def _result(reversal: Reversal) -> str:

@@ -40,6 +40,7 @@ class Reversal(NamedTuple):
         is_exact: `target` is a version that the document has had.
         obstacle: Why the document is left alone, although it is not as before.
         conflicts: The fields that are the obstacle.
+        has_other_fields: If those were ignored, they would stay, and others would be reverted.
     """
 
     change: Change
@@ -48,13 +49,14 @@ class Reversal(NamedTuple):
     is_exact: bool = True
     obstacle: str = ""
     conflicts: Sequence[Path] = ()
+    has_other_fields: bool = False
 
     @property
     def writes(self) -> bool:
         return self.target != self.present
 
-    def refused(self, obstacle: str, conflicts: Sequence[Path] = ()) -> Reversal:
-        return Reversal(self.change, self.present, self.present, True, obstacle, conflicts)
+    def refused(self, obstacle: str) -> Reversal:
+        return Reversal(self.change, self.present, self.present, obstacle=obstacle)
 
 
 class _Edit(NamedTuple):
@@ -95,8 +97,14 @@ def reverse(change: Change, candidates: Sequence[bytes], ignored: Collection[Pat
     if ROOT in conflicts:
         return unchanged.refused(_existence_obstacle(selected, present))
     if conflicts:
-        outermost = (one for one in conflicts if conflicts.isdisjoint(paths.prefixes(one[:-1])))
-        return unchanged.refused(CHANGED, sorted(outermost))
+        outermost = [one for one in conflicts if conflicts.isdisjoint(paths.prefixes(one[:-1]))]
+        parents = {parent for one in outermost for parent in paths.prefixes(one)}
+        has_others = any(not (one in parents or _is_within(one, outermost)) for one in selected)
+        return unchanged._replace(
+            obstacle=CHANGED,
+            conflicts=sorted(outermost),
+            has_other_fields=has_others and change.before is not None,
+        )
     values: dict[Path, bytes] = {}
     for path, stack in stacks.items():
         if (own := [one for one in stack if one.is_selected]) and own[0].old != own[-1].new:
@@ -126,8 +134,10 @@ def _stacks(
             for path, edits in _pop_reversed(stacks, step.mark, differences).items():
                 undone[path].append(_Undone(position, step, edits))
                 settled.add(path)
-            for path in differences.keys() - settled:
-                if _reinstate(stacks[path], undone[path], step.mark, differences[path][1]):
+            for path in undone.keys() - settled:
+                # Edits that cancel each other return without a change of the value.
+                value = differences[path][1] if path in differences else None
+                if _reinstate(stacks[path], undone[path], step.mark, value):
                     settled.add(path)
         for path, (old, new) in differences.items():
             if not _is_within(path, ignored):
@@ -182,11 +192,12 @@ def _pop_reversed(
     return popped
 
 
-def _reinstate(stack: list[_Edit], undone: list[_Undone], mark: str, value: bytes) -> bool:
+def _reinstate(stack: list[_Edit], undone: list[_Undone], mark: str, value: bytes | None) -> bool:
     """Return whether an undo has reversed the latest undo of a path, and push its edits if so."""
     if not undone or (stack and stack[-1].position > undone[-1].position):
         return False
     _, step, edits = undone[-1]
+    value = edits[0].old if value is None else value
     if edits[-1].new != value or not parse_mark(mark).includes(step.write):
         return False
     stack += undone.pop().edits

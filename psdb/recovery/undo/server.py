@@ -2,7 +2,7 @@
 
 A copy of a directory has the same collections, documents and member ids, so its content cannot
 identify its server. The process that holds its lock can. It writes its addresses and its
-`processId` beside the lock, and `hello` tells any client which process an address leads to.
+`processId` beside the lock, and `hello` reports to any client which process an address leads to.
 """
 
 from __future__ import annotations

@@ -2,8 +2,7 @@
 
 | Condition | Checks | Used |
 |---|---|---|
-| `digest` | All bytes, at little cost to the server | First |
-| `expression` | The whole document, by a pipeline | If the server refuses a digest |
+| `whole` | A digest of all bytes; for a delete or a `$` field, an expression | First |
 | `fields` | The top-level fields that it changes | If clients keep writing other fields |
 | `none` | Nothing | In a transaction that has read the document |
 """
@@ -24,11 +23,9 @@ from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import Code
 from psdb_base.mongodb_versions import Version
 
-type Condition = Literal["digest", "expression", "fields", "none"]
+type Condition = Literal["whole", "fields", "none"]
 CONDITION_FAILED: Final = (Code.NO_MATCHING_DOCUMENT, 40228)
 """The errors of an update whose document has changed. In the second, `$replaceWith` lacks input."""
-DIGEST_REFUSED: Final = 51198
-"""The error of a server that accepts constants only for a pipeline."""
 
 
 def verb_of(reversal: Reversal) -> str:
@@ -47,9 +44,9 @@ def statement(reversal: Reversal, version: Version, condition: Condition) -> byt
     if target is None:
         is_unchanged = condition == "none" or _is_identical("$$ROOT", decode(present), version)
         return encode({"q": query | {"$expr": is_unchanged}, "limit": 1})
-    if condition in ("digest", "none") and _can_replace(target):
+    if condition != "fields" and _can_replace(target):
         update: Document = {"q": encode_document(query), "u": raw_document(target)}
-        if condition == "digest":
+        if condition == "whole":
             update["c"] = {undo_marks.EXPECTED_FIELD: undo_marks.digest(present)}
         return bson.encode(update)
     stages: list[Document] = [{"$replaceWith": {"$literal": decode(target)}}]

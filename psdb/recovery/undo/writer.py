@@ -18,13 +18,7 @@ from psdb.recovery.undo import paths
 from psdb.recovery.undo.changes import Change, id_of
 from psdb.recovery.undo.paths import Path
 from psdb.recovery.undo.reversal import CHANGED, Reversal, choose, key_filter, reverse
-from psdb.recovery.undo.statements import (
-    CONDITION_FAILED,
-    DIGEST_REFUSED,
-    Condition,
-    statement,
-    verb_of,
-)
+from psdb.recovery.undo.statements import CONDITION_FAILED, Condition, statement, verb_of
 from psdb.recovery.undo.targets import Target
 from psdb.terminal.errors import CommandError
 from psdb.terminal.messages import error_summary
@@ -73,7 +67,7 @@ class Writer:
     """Reverses changes in the collections that `targets` gives for their present names.
 
     Args:
-        mark: Tells the journal what the writes reverse.
+        mark: Identifies in the journal what the writes reverse.
         ignored: The fields that are neither compared nor changed.
     """
 
@@ -86,7 +80,6 @@ class Writer:
     ) -> None:
         self._client, self._targets, self._mark, self._ignored = client, targets, mark, ignored
         self._version = Version(client.admin.command("hello")["maxWireVersion"])
-        self._whole_condition: Condition = "digest"
 
     def preview(self, changes: Iterable[Change]) -> Iterator[list[Reversal]]:
         """Yield what would become of the documents now."""
@@ -137,7 +130,7 @@ class Writer:
 
         def condition(one: Reversal) -> Condition:
             is_busy = id(one.change) in raced and not one.is_exact
-            return "fields" if is_busy else self._whole_condition
+            return "fields" if is_busy else "whole"
 
         for _ in range(_ATTEMPTS_MAX):
             changes: list[Change] = []
@@ -148,14 +141,11 @@ class Writer:
                 sent = [one for index, one in enumerate(some) if index not in errors]
                 done += sent if reply["n"] == len(sent) else self._verified(sent)
                 for index, error in errors.items():
-                    if error["code"] == DIGEST_REFUSED:
-                        self._whole_condition = "expression"
-                    elif error["code"] in CONDITION_FAILED:
+                    if error["code"] in CONDITION_FAILED:
                         raced.add(id(some[index].change))
+                        changes.append(some[index].change)
                     else:
                         done.append(self._after_error(some[index], error))
-                        continue
-                    changes.append(some[index].change)
             reversals = self._read(changes, None)
         return done + [one.refused(CHANGED) if one.writes else one for one in reversals]
 
@@ -200,8 +190,7 @@ class Writer:
 
         They are encoded beforehand, so that the transaction's time limit covers only the server.
         """
-        writes, condition = self._grouped(reversals), self._whole_condition
-        requests = list(self._requests(writes, lambda _: condition, _changes_key))
+        requests = list(self._requests(self._grouped(reversals), lambda _: "whole", _changes_key))
 
         def attempt(session: ClientSession) -> None:
             for request in requests:

@@ -124,7 +124,7 @@ def test_the_write_checks_the_conditions_itself(site, db, monkeypatch):
     ("mistaken", "later"),
     [(1.0, Int64(1)), long([0.0], [-0.0]), long({"x": Decimal128("1.0")}, {"x": Decimal128("1")})],
 )
-def test_the_write_tells_equal_numbers_apart(site, db, monkeypatch, mistaken, later):
+def test_the_write_distinguishes_equal_numbers(site, db, monkeypatch, mistaken, later):
     db.o.insert_many({"_id": name, "a": "old", "b": mistaken} for name in "ab")
     db.o.update_many({}, {"$set": {"a": mistaken}})
     name, write = site.last(db), writer.write

@@ -5,8 +5,11 @@ import shlex
 import shutil
 import subprocess
 import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
+from pymongo import MongoClient
 
 import psdb
 from psdb.directory import server_file
@@ -17,9 +20,13 @@ from support.backup_kit import psdb as tool
 from support.certificates import Authority
 from support.manual_cluster import ByHand
 from support.recovery_kit import insert, snapshot
+from support.releases import RELEASES, checkout_of
+from support.servers import Server
 from support.slices import long
-from support.undo_kit import deployed, spread, stored
+from support.undo_kit import Deployment, deployed, moment, spread, stored
 from support.waiting import wait_until
+
+_NOBODY = 65534
 
 
 def lose(db, documents=5):
@@ -237,6 +244,47 @@ def test_a_server_may_trim_its_journal_meanwhile(tmp_path, monkeypatch, command)
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("topology", ["one process", "two shards"])
+@pytest.mark.parametrize("is_adopted", [False, True])
+def test_a_period_on_an_external_shard_is_refused(tmp_path, topology, is_adopted):
+    far = Server(["shardsvr", "--dbpath", str(tmp_path / "far")], tmp_path / "far")
+    with far, MongoClient(far.uri) as direct, deployed(tmp_path / "data", topology) as site:
+        db, admin, since = site.client.shop, site.client.admin, f"--since={moment()}"
+        (direct if is_adopted else site.client).shop.o.insert_many({"_id": n} for n in range(3))
+        admin.command("addShard", f"127.0.0.1:{far.port}", name="far", foreign=True)
+        admin.command("movePrimary", "shop", to="far")
+        during = f"--since={moment()}"
+        db.o.delete_one({"_id": 0})
+        site.client.other.o.insert_one({})
+        both = "--namespace=shop.o", "--namespace=other"
+        site.undone_but("shop.o;" if is_adopted else "shop was on an external", during, *both)
+        admin.command("movePrimary", "shop", to="shard0")
+        after = f"--since={moment()}"
+        db.o.delete_one({"_id": 1})
+        for start in (since, during):
+            site.undone_but("shop was on an external shard until", start, *both)
+        assert db.o.distinct("_id") == [2]
+        site.undone(after, *both)
+        site.undone(since, "--namespace=other")
+        assert (sorted(db.o.distinct("_id")), stored(site.client.other.o)) == ([1, 2], [])
+
+
+@pytest.mark.long
+def test_a_server_without_marks_is_refused_until_its_upgrade(tmp_path):
+    site = Deployment(tmp_path / "data")
+    server = Server.up(site.path)
+    server.wrapper = checkout_of(RELEASES["0.10.0"], tmp_path)
+    with server, MongoClient(server.uri) as client:
+        lose(client.shop)
+        name = site.last(client.shop)
+        site.undone_but("the server runs PSDB 0.10.0", name, f"--uri={server.uri}")
+        assert stored(client.shop.o) == []
+    with deployed(site.path, "one process") as site:
+        site.undone(name)
+        assert len(stored(site.client.shop.o)) == 5
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("version", ["7.0", "8.0"])
 def test_a_server_that_presents_an_older_version(tmp_path, version):
     with deployed(tmp_path / "data", "two shards", "--mongodb-version", version) as site:
@@ -291,14 +339,23 @@ def test_a_command_that_began_before_the_journal_is_not_reported_as_undone(tmp_p
 
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux" or os.geteuid(), reason="it needs root on Linux")
-def test_root_without_capabilities_finds_the_server_of_another_user(tmp_path):
-    with deployed(tmp_path / "data", "standalone") as site:
-        lose(db := site.client.shop)
-        # `/proc` hides the sockets of a process that has more capabilities, as of another user's.
-        confined = ["setpriv", "--bounding-set=-sys_ptrace", sys.executable, "-m", "psdb"]
-        arguments = ["undo", site.last(db), f"--dbpath={site.path}", f"--out={tmp_path}", "--yes"]
-        subprocess.run([*confined, *arguments], check=True)
-        assert len(stored(db.o)) == 5
+@pytest.mark.parametrize("program", ["shardsvr", "up"])
+def test_root_without_capabilities_finds_the_server_of_another_user(program):
+    """As in the image, where `docker exec` runs as root but cannot see the server's sockets."""
+    with TemporaryDirectory(dir="/tmp") as directory:  # only root can enter the suite's own
+        shutil.chown(directory, _NOBODY)
+        site = Deployment(Path(directory, "data"))
+        server = Server([program, f"--dbpath={site.path}"], site.path)
+        server.wrapper = "setpriv", f"--reuid={_NOBODY}", f"--regid={_NOBODY}", "--clear-groups"
+        if subprocess.call([*server.wrapper, sys.executable, "-c", "import psdb"], cwd=directory):
+            pytest.skip("another user cannot read this installation")
+        with server, MongoClient(server.uri) as client:
+            lose(client.shop)
+            confined = ["setpriv", "--bounding-set=-sys_ptrace", sys.executable, "-m", "psdb"]
+            flags = f"--dbpath={site.path}", f"--out={site.out}", "--yes"
+            subprocess.run([*confined, "undo", site.last(client.shop), *flags], check=True)
+            assert len(stored(client.shop.o)) == 5
+        assert {path.stat().st_uid for path in site.path.rglob("*")} == {_NOBODY}
 
 
 @pytest.mark.long

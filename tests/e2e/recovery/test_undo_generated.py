@@ -1,12 +1,16 @@
 """Generated writes with few distinct values, two mistakes among them, and their undos.
 
 `Model` predicts each document and the exit code. It knows the writes only from reading the
-collection around each, and so has no journal, no marks and no migrations.
+collection around each, and so has no journal, no marks and no migrations. An undo that is itself
+undone leaves no trace in it.
 """
 
 import random
+import re
+from collections.abc import Callable
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from itertools import count
 
 import pytest
 from pymongo import DeleteMany, DeleteOne, InsertOne, MongoClient, ReplaceOne, UpdateMany, UpdateOne
@@ -15,6 +19,7 @@ from pymongo.errors import OperationFailure
 from psdb.directory import cluster_file
 from psdb.recovery.undo import primaries, writer
 from psdb_base.encoding import bson_codec
+from support.servers import Server
 from support.slices import long, seeds
 from support.undo_kit import deployed, interrupt, moment, move, move_primary, spread, stored, trim
 
@@ -23,6 +28,7 @@ VALUES = (0, 1, 1.0, [0], [1])
 FIELDS = ("a", "b", "o.x", "o.y", "at")
 SEEDS = seeds("PSDB_UNDO_SEEDS", 3, 12)
 OBJECT = "object"
+_SIBLINGS = count()
 
 
 def flat(value, path=()):
@@ -64,11 +70,12 @@ class Model:
         self.collection, self.unknown = collection, set(unknown)
         self.events = {n: [] for n in range(IDS)}
         self.documents = self.read()
+        self.respelled = {n: set() for n in range(IDS)}  # the mistakes before such a write
 
     def read(self):
         found = [bson_codec.decode(raw) for raw in stored(self.collection)]
         assert len({one["_id"] for one in found}) == len(found)
-        return {n: {} for n in range(IDS)} | {one["_id"]: flat(one) for one in found}
+        return {n: {} for n in range(IDS)} | {one["k"]: flat(one) for one in found}
 
     def record(self, mistake=None, kind=None, *, is_whole=False):
         """Note the latest write. `is_whole` means that it is logged as a whole document."""
@@ -98,7 +105,7 @@ class Model:
         events, result = self.events[n], dict(self.documents[n])
         if not (own := [one for one in events if one.mistake is mistake]):
             return result
-        if not all(one.is_known for one in own):
+        if mistake in self.respelled[n] or not all(one.is_known for one in own):
             return None
         events = events[events.index(own[0]) :]
         void = set()
@@ -125,14 +132,21 @@ class Model:
 
 @dataclass(eq=False)
 class Mistake:
+    """`repair` reverses the catalog change that a range includes, which an undo only reports."""
+
     arguments: list = field(default_factory=list)
     is_transaction: bool = False
+    repair: Callable[[], object] | None = None
+
+    @property
+    def is_range(self):
+        return self.arguments[0].startswith("--since")
 
 
 def document(rng, n):
     fields = {name: rng.choice(VALUES) for name in ("a", "b", "at") if rng.random() < 0.8}
     nested = {"o": {name: rng.choice(VALUES) for name in "xy"}} if rng.random() < 0.8 else {}
-    return {"_id": n, "k": n, **fields, **nested}
+    return {"_id": f"id{n}", "k": n, **fields, **nested}
 
 
 def update(rng):
@@ -146,6 +160,31 @@ def single_write(rng):
     replacing = ReplaceOne({"k": n}, document(rng, n), upsert=True)
     others = [InsertOne(document(rng, n)), DeleteOne({"k": n}), replacing]
     return rng.choice([UpdateOne({"k": n}, update(rng))] * 3 + others)
+
+
+def catalog_change(rng, db):
+    """Return a namespace, a change of it, and the repair of that change."""
+    old, new = (db[f"sibling{next(_SIBLINGS)}"] for _ in range(2))
+    old.insert_one({"v": 0})
+
+    def validate(validator):
+        db.command("collMod", old.name, validator=validator)
+
+    def index(**options):
+        old.drop_index("w_1")
+        old.create_index("w", **options)
+
+    old.create_index("w")
+    validate({"v": 0})
+    return rng.choice(
+        [
+            (old, lambda: old.rename(new.name), lambda: new.rename(old.name)),
+            (new, lambda: old.aggregate([{"$out": new.name}]), new.drop),
+            (old, lambda: validate({"v": 1}), lambda: validate({"v": 0})),
+            (old, lambda: old.create_index("v"), lambda: old.drop_index("v_1")),
+            (old, lambda: index(unique=True), index),
+        ]
+    )
 
 
 class Scenario:
@@ -177,16 +216,36 @@ class Scenario:
         elif self.site.topology == "two shards":
             move_primary(self.collection.database)
         self.write(self.rng.choice((0, 3)))
+        if "collation" in self.collection.options():
+            self.respell()
+
+    def respell(self):
+        """Insert and delete some free `_id` values, in a spelling that the collation equates."""
+        for n, present in self.model.documents.items():
+            if not present and self.rng.random() < 0.5:
+                self.collection.insert_one({"_id": f"ID{n}", "k": n})
+                self.collection.delete_one({"k": n})
+                self.model.respelled[n].update(one.mistake for one in self.model.events[n])
+
+    def run_script(self, mistake):
+        rng, names = self.rng, [self.collection.full_name]
+        kind = rng.choice((None, None, None, "update", "delete"))
+        sibling, change, repair = catalog_change(rng, self.collection.database)
+        since = moment()
+        self.write(12, mistake, kind)
+        if rng.random() < 0.7:
+            change()
+            names.append(sibling.full_name)
+            mistake.repair = None if kind else repair
+        mistake.arguments = [f"--since={since}", f"--until={moment()}"]
+        mistake.arguments += [f"--namespace={name}" for name in names]
+        mistake.arguments += [f"--operation={kind}"] if kind else []
 
     def err(self):
         """Make a mistake, which is a command, a transaction or a script. Return it."""
         rng, mistake, collection = self.rng, Mistake(), self.collection
         if rng.random() < 0.4:
-            since, kind = moment(), rng.choice((None, None, "update", "delete"))
-            self.write(12, mistake, kind)
-            mistake.arguments = [f"--since={since}", f"--until={moment()}"]
-            mistake.arguments += [f"--namespace={collection.full_name}"]
-            mistake.arguments += [f"--operation={kind}"] if kind else []
+            self.run_script(mistake)
         else:
             many = {"k": {"$mod": [rng.randint(1, 3), 0]}}
             request = rng.choice([UpdateMany(many, update(rng))] * 3 + [DeleteMany(many)])
@@ -214,6 +273,10 @@ class Scenario:
             else one
             for n, one in predicted.items()
         }
+        if mistake.is_range and self.rng.random() < 0.3:
+            misspelled = f"--namespace={self.collection.full_name}x"
+            self.site.undone_but("check --namespace", *mistake.arguments, *flags, misspelled)
+            assert model.read() == model.documents
         if expected != model.documents and self.rng.random() < 0.3:
             self.monkeypatch.setattr(writer, "_BATCH_DOCUMENTS", 2)
             interrupt(self.monkeypatch, writer, "write", 1)
@@ -222,7 +285,25 @@ class Scenario:
             model.record_undo(mistake, ignored)
         code, said = self.site.undo(*mistake.arguments, *flags)
         model.record_undo(mistake, ignored)
-        assert (model.documents, code) == (expected, has_conflict), said
+        assert (model.documents, code) == (expected, has_conflict or bool(mistake.repair)), said
+        assert ("a range does not reverse" in said) == bool(mistake.repair), said
+        for name in re.findall(r"--ignoreField=(\S+)", said):
+            own = (one for some in model.events.values() for one in some if one.mistake is mistake)
+            paths = {path for one in own for path in one.paths} - ignored
+            assert not all(overlap(path, tuple(name.split("."))) for path in paths), said
+        if mistake.repair:
+            mistake.repair()
+            mistake.repair = None
+
+    def undo_and_reconsider(self, mistake):
+        """Undo a mistake, and then that undo."""
+        model, since = self.model, f"--since={moment()}"
+        documents, events = dict(model.documents), {n: [*model.events[n]] for n in range(IDS)}
+        self.undo(mistake)
+        if model.documents != documents:
+            self.site.undone(since, f"--namespace={self.collection.full_name}")
+            assert model.read() == documents
+        model.documents, model.events = documents, events
 
     def run(self):
         self.go_on()
@@ -230,6 +311,9 @@ class Scenario:
         self.go_on()
         newer = self.err()
         self.go_on()
+        if self.rng.random() < 0.5:
+            self.undo_and_reconsider(newer)
+            self.write(3)
         for mistake in self.rng.choice(([newer, older], [newer, older], [older, newer, older])):
             self.undo(mistake)
         self.go_on()
@@ -239,6 +323,9 @@ class Scenario:
 
 def filled(collection, seed):
     rng = random.Random(seed)
+    if seed % 3 == 0:  # the others may be sharded
+        collation = {"locale": "en", "strength": 2}
+        collection.database.create_collection(collection.name, collation=collation)
     collection.insert_many(document(rng, n) for n in range(IDS))
     return collection
 
@@ -262,6 +349,25 @@ def test_with_a_trimmed_journal(tmp_path, monkeypatch):
         trim(site)
         for seed, collection in collections.items():
             Scenario(site, collection, seed, monkeypatch, unknown=range(IDS)).run()
+
+
+@pytest.mark.long
+def test_after_a_stay_on_an_external_shard(tmp_path, monkeypatch):
+    far = Server(["shardsvr", "--dbpath", str(tmp_path / "far")], tmp_path / "far")
+    with far, deployed(tmp_path / "data", "one process") as site:
+        site.client.admin.command("addShard", f"127.0.0.1:{far.port}", name="far", foreign=True)
+        for seed in range(3):
+            db = site.new_database()
+            scenario, starts = Scenario(site, filled(db.o, seed), seed, monkeypatch), []
+            for shard in ("far", "shard0"):
+                starts.append(f"--since={moment()}")
+                scenario.write(4)
+                site.client.admin.command("movePrimary", db.name, to=shard)
+            scenario.write(4)
+            for since in starts:
+                site.undone_but("was on an external shard", since, f"--namespace={db.name}")
+            assert scenario.model.read() == scenario.model.documents
+            scenario.run()
 
 
 @contextmanager

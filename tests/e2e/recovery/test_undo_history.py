@@ -2,6 +2,7 @@
 
 import re
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 
 import gridfs
 import pytest
@@ -10,7 +11,7 @@ from pymongo.errors import NotPrimaryError
 
 from psdb.recovery.undo import procedure as command
 from psdb.recovery.undo import writer
-from psdb_base import undo_marks
+from psdb.terminal import progress
 from support.backup_kit import psdb as tool
 from support.slices import long
 from support.undo_kit import deployed, moment, move_primary, spread, stored
@@ -98,6 +99,18 @@ def test_the_preview_names_the_field_to_ignore(site, db):
         "billing": {"plan": "basic", "lastPaid": 2},
         "updatedAt": 2,
     }
+
+
+@pytest.mark.long
+def test_the_preview_suggests_no_flag_that_would_keep_the_mistake_or_lose_a_write(site, db):
+    db.o.insert_many({"_id": n, "billing": {"plan": "basic"}} for n in range(2))
+    selection = f"--since={moment()}", f"--namespace={db.name}"
+    db.o.update_many({}, {"$set": {"billing.plan": "gold"}})
+    db.o.insert_one({"_id": 2, "v": 0})
+    until = f"--until={moment()}"
+    db.o.update_one({"_id": 1}, {"$set": {"billing.plan": "trial"}})
+    db.o.update_one({"_id": 2}, {"$set": {"paid": True}})
+    assert "--ignoreField" not in site.undone_but("2 documents left alone", *selection, until)
 
 
 @pytest.mark.long
@@ -254,6 +267,19 @@ def test_a_mistake_can_be_undone_again_after_its_undo_was_undone(site, db):
 
 
 @pytest.mark.long
+def test_writes_that_cancel_conflict_again_after_their_undo_was_undone(site, db):
+    db.o.insert_one({"_id": 0, "v": 0})
+    db.o.update_many({}, {"$set": {"v": 1}})
+    name, since = site.last(db), moment()
+    for value in (2, 1):
+        db.o.update_one({}, {"$set": {"v": value, "paid": True}})
+    site.undone(f"--since={since}", f"--namespace={db.name}")
+    site.undone(site.last(db))
+    site.undone_but("1 document left alone (changed since)", name)
+    assert db.o.find_one() == {"_id": 0, "v": 1, "paid": True}
+
+
+@pytest.mark.long
 def test_a_later_write_is_followed_through_a_rebuilding_and_a_rename(site, db):
     other = site.new_database()
     for one in (db, other):
@@ -306,20 +332,6 @@ def test_a_bucket_returns_under_names_that_gridfs_can_open(site, db):
 
 
 @pytest.mark.long
-def test_a_server_that_knows_neither_marks_nor_digests(site, db, monkeypatch):
-    for name in ("COMMENT_FIELD", "EXPECTED_FIELD"):
-        monkeypatch.setattr(undo_marks, name, "unknown")
-    db.o.insert_many({"_id": n, "gone": 1, "v": 0} for n in range(2))
-    before = stored(db.o)
-    db.o.update_many({}, {"$inc": {"v": 1}, "$unset": {"gone": 1}})
-    site.undone(name := site.last(db))
-    assert stored(db.o) == before
-    db.o.update_one({"_id": 1}, {"$inc": {"v": 1}, "$unset": {"gone": 1}})
-    site.undone_but("2 documents left alone", name)
-    assert [one["v"] for one in db.o.find()] == [0, 1]
-
-
-@pytest.mark.long
 def test_repeated_single_writes_are_all_marked(site, db, monkeypatch):
     db.o.insert_many({"_id": n} for n in range(20))
     db.o.delete_many({})
@@ -334,6 +346,24 @@ def test_nothing_changes_unless_the_report_can_be_written(site, db, tmp_path):
     (tmp_path / "file").touch()
     site.undone_but("give a writable --out", site.last(db), f"--out={tmp_path / 'file' / 'out'}")
     assert stored(db.o) == []
+
+
+def test_the_first_estimate_follows_from_a_whole_batch(site, db, monkeypatch):
+    db.o.insert_many({"_id": n} for n in range(30))
+    db.o.delete_many({})
+    seconds, write, batches = [0], writer.write, writer.batches
+
+    def write_slowly(*arguments):
+        seconds[0] = 20  # only the first one, since the next overlaps with the report
+        return write(*arguments)
+
+    def in_three_batches(changes):
+        return (some[n : n + 10] for some in batches(changes) for n in range(0, 30, 10))
+
+    monkeypatch.setattr(progress, "time", SimpleNamespace(monotonic=lambda: seconds[0]))
+    monkeypatch.setattr(writer, "batches", in_three_batches)
+    monkeypatch.setattr(writer, "write", write_slowly)
+    assert re.findall(r"(\S+) left", site.undone(site.last(db))) == ["00:40"]
 
 
 def test_a_stepdown_asks_for_a_repetition(site, db, monkeypatch):
