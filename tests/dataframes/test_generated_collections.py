@@ -12,8 +12,10 @@ from bson import Binary, Code, Decimal128, Int64, MinKey, ObjectId, Regex, Times
 from bson.datetime_ms import DatetimeMS
 
 from dataframes.libraries import REWRITERS, comparable, rewritten
+from psdb.transfer import spool
 from psdb.transfer.errors import TransferError
 from psdb_base.documents import order
+from support.blank_keys import check_blank_keys
 from support.export_kit import psdb
 from support.merge_kit import merge, store, stored
 from support.slices import size
@@ -120,6 +122,17 @@ def test_a_rewritten_export(server, things, tmp_path, library, seed) -> None:
     assert psdb(server, "import", str(path), "--drop").returncode == 0
     for old, new in zip(before, stored(things), strict=True):
         assert without_nulls(new) == without_nulls({**old, "_id": old["_id"] or new["_id"]})
+
+
+@pytest.mark.parametrize("library", [None, *sorted(REWRITERS)])
+@pytest.mark.parametrize("seed", range(size(4, 100)))
+def test_blank_keys(things, tmp_path, monkeypatch, library, seed) -> None:
+    def table_of(rows: list[dict[str, Any]]) -> bytes:
+        data = export(rows, format="parquet")
+        return rewritten(data, library, tmp_path) if library else data
+
+    monkeypatch.setattr(spool, "_BLOCK_ITEMS", 7)
+    check_blank_keys(things, seed, "parquet", table_of)
 
 
 def edit(r: random.Random, documents: list[dict[str, Any]]) -> None:

@@ -113,6 +113,29 @@ def test_a_merge_stops_before_its_first_write(things, old, row, cause) -> None:
     assert same_bson(stored(things), [old])
 
 
+@pytest.mark.parametrize(("old", "keys", "cause"), [
+    (ID, [str(ID), "abc"], "line 2: 'abc' .* so it matches no key"),
+    (1, ["1", "abc"], "line 2: 'abc' .* so it matches no key"),
+    (Int64(2**60 + 1), [float(2**60)], "may have lost digits"),
+])  # fmt: skip
+def test_a_deletion_stops_before_its_first_write(things, old, keys, cause) -> None:
+    store(things, [{"_id": old}])
+    with pytest.raises(TransferError, match=cause):
+        merge_rows(things, [{"_id": key} for key in keys], mode="delete")
+    assert same_bson(stored(things), [{"_id": old}])
+
+
+@pytest.mark.parametrize("blank", [None, "", float("nan")])
+@pytest.mark.parametrize("name", ["_id", "sku"])
+@pytest.mark.parametrize("mode", ["merge", "upsert"])
+def test_new_and_blank_keys_insert(things, mode, name, blank) -> None:
+    old, new = ("a", "b") if blank == "" else (1.0, 2.0)
+    store(things, [{name: old, "n": 0}])
+    rows = [{name: key, "n": n} for n, key in enumerate([new, blank, blank], 1)]
+    merge_rows(things, rows, upsert_fields=[name], mode=mode)
+    assert sorted(one["n"] for one in stored(things)) == [0, 1, 2, 3]
+
+
 @pytest.mark.parametrize(("grace", "fields"), [
     ("autoCast", {"a": 2, "b": "x"}), ("skipField", {"a": 2, "b": 1}), ("skipRow", {"a": 1, "b": 1})
 ])  # fmt: skip

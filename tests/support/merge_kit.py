@@ -27,7 +27,10 @@ def merge(
     stream = io.BytesIO(data.encode() if isinstance(data, str) else data)
     result = LoadResult()
     with read_input(
-        stream, ReadOptions(keep_cells=True, **dict(read)), collection=things, name=f"t.{kind}"
+        stream,
+        ReadOptions(**{"keep_cells": True, **dict(read)}),
+        collection=things,
+        name=f"t.{kind}",
     ) as checked:
         load(things, checked, WriteOptions(**{"mode": "merge", **write}), result)
     assert not result.errors

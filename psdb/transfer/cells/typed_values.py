@@ -158,9 +158,9 @@ class Comparison:
         others: dict[Any, deque[int]] = defaultdict(deque)
         for at, old in enumerate(stored):
             if at not in origins:
-                others[_fingerprint(old, shape)].append(at)
+                others[fingerprint(old, shape)].append(at)
         for at, value in enumerate(values) if others else ():
-            if at not in origins and (places := others.get(_fingerprint(value, shape))):
+            if at not in origins and (places := others.get(fingerprint(value, shape))):
                 origins[at] = places.popleft()
         if len(values) == len(stored):
             taken = set(origins.values())
@@ -171,12 +171,12 @@ class Comparison:
         ]
 
 
-def _fingerprint(value: Any, shape: Shape) -> Any:
+def fingerprint(value: Any, shape: Shape) -> Any:
     """Return a hashable value that a stored value shares with its unedited form."""
     if type(value) is dict and shape.fields:
-        return tuple(_fingerprint(value.get(name), part) for name, part in shape.fields.items())
+        return tuple(fingerprint(value.get(name), part) for name, part in shape.fields.items())
     if type(value) is list:
-        return tuple(_fingerprint(item, shape.items) for item in value)
+        return tuple(fingerprint(item, shape.items) for item in value)
     return None if is_null(value) else order.key(convert(value, shape.like))
 
 

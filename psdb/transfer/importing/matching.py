@@ -18,7 +18,7 @@ from pymongo import ReadPreference
 from pymongo.collection import Collection
 
 from psdb.transfer.cells.forms import cell_text, is_cell_of, readings
-from psdb.transfer.cells.typed_values import Comparison, Shape, convert, key_readings
+from psdb.transfer.cells.typed_values import Comparison, Shape, convert, is_null, key_readings
 from psdb.transfer.errors import TransferError, excerpt
 from psdb.transfer.importing.reader import CheckedInput
 from psdb.transfer.options import WriteOptions
@@ -70,6 +70,13 @@ class TableRow(NamedTuple):
         return cls(line, cells, values)
 
 
+def is_blank_key(value: Any) -> bool:
+    """Return whether a table's cell, or the value of a key that spans several, is blank."""
+    if type(value) is dict:
+        return all(map(is_blank_key, value.values()))
+    return type(value) is NullStruct or is_null(value) or value == ""
+
+
 def check_keys(table: CheckedInput, options: WriteOptions) -> None:
     """Stop if a table has no column for a key, because each of its rows would be taken for new."""
     if options.mode == "insert" or options.drop or not (table.columns and table.count):
@@ -112,10 +119,12 @@ class Matcher:
         self.key_indexes = [index for key in keys for index in self.key_columns[key]]
         self._blank_ids: dict[bytes, int] = {}
 
+    def has_blank_key(self, row: TableRow) -> bool:
+        return all(is_blank_key(row.cells[at]) for at in self.key_indexes)
+
     def is_claimed(self, row: TableRow, stored: Document) -> bool:
         """Only the first row with a blank `_id` is the document whose `_id` is null or empty."""
-        cells = (row.cells[at] for at in self.key_indexes)
-        if self._keys != ["_id"] or not all(cell is MISSING or cell == "" for cell in cells):
+        if self._keys != ["_id"] or not self.has_blank_key(row):
             return False
         return self._blank_ids.setdefault(order.key(stored["_id"]), row.line) != row.line
 
@@ -151,7 +160,11 @@ class Matcher:
             yield ["_id"], lambda row: [self._readings(row, "_id", reorder=True)]
             yield id_names, self._id_field_readings
         if self._keys != ["_id"] and self.key_indexes:
-            yield self._keys, lambda row: [self._readings(row, key) for key in self._keys]
+            yield self._keys, self._key_readings
+
+    def _key_readings(self, row: TableRow) -> list[_Readings]:
+        """A key identifies no document if all of its cells are blank."""
+        return [] if self.has_blank_key(row) else [self._readings(row, key) for key in self._keys]
 
     def _id_field_readings(self, row: TableRow) -> list[_Readings]:
         """Search by field only if a row has too many combinations, because that needs a scan."""
@@ -177,7 +190,7 @@ class Matcher:
         if not indexes or is_null_id:
             values: Any = [None]
         elif self._columns[indexes[0]].name == key:
-            values = self._cell_readings(row, indexes[0], [None] if key == "_id" else [])
+            values = self._cell_readings(row, indexes[0], [None])
         else:
             values = self._documents(row, indexes, key.count(".") + 1, reorder=reorder)
         return _by_sort_key(islice(values, _READINGS_MAX))

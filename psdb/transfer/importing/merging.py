@@ -102,6 +102,11 @@ class Merger:
                 changed.append(set_path(document, path, value, row.line, pad=True, force=True))
         return changed + [_remove(document, path) for path in reversed(cleared)]
 
+    def check_key(self, row: TableRow, indexes: list[int]) -> None:
+        """Stop unless the key of a row that matches no document could be a stored key."""
+        cells = [cell if at in indexes else MISSING for at, cell in enumerate(row.cells)]
+        self.apply(row._replace(cells=cells), {}, is_new=True)
+
     def _typed_edits(
         self, row: TableRow, document: Document, *, is_new: bool
     ) -> Iterator[tuple[FieldPath, Any]]:

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from array import array
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from itertools import count, islice, repeat, takewhile
-from typing import Any, Final
+from itertools import islice, repeat, takewhile
+from typing import Any
 
 from pymongo import DeleteOne, InsertOne, ReplaceOne, UpdateOne
 from pymongo.collection import Collection
 
 from psdb.transfer.errors import Problem, TransferError, excerpt
-from psdb.transfer.importing.matching import Matcher, TableRow, key_value
+from psdb.transfer.importing.blank_keys import KeylessDocuments
+from psdb.transfer.importing.matching import Matcher, TableRow, is_blank_key, key_value
 from psdb.transfer.importing.merging import Merger, SkippedRowError
 from psdb.transfer.importing.reader import CheckedInput, size_error
 from psdb.transfer.options import WriteOptions
@@ -23,11 +23,8 @@ from psdb.transfer.spool import in_blocks
 from psdb.transfer.tables.field_paths import FieldPath, dotted, value_at
 from psdb.transfer.workbooks.export_record import UNKNOWN_UUID, ExportRecord
 from psdb_base.collection_definitions import write_options
-from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-
-_BUCKETS_PER_ROW: Final = 4
 
 
 @dataclass
@@ -45,8 +42,11 @@ class Batch:
 
 def document_batches(checked: CheckedInput, options: WriteOptions) -> Iterator[Batch]:
     """Yield the operations that do not depend on the stored documents."""
+    is_table = bool(checked.columns)
     for block in checked.spool.blocks():
-        yield from _batches((line, _operation(line, raw, options)) for line, raw in block)
+        yield from _batches(
+            (line, _operation(line, raw, options, is_table=is_table)) for line, raw in block
+        )
 
 
 def _batches(operations: Iterable[tuple[int, Any]], unchanged: int = 0) -> Iterator[Batch]:
@@ -79,15 +79,11 @@ class TableMerge:
         self.merger = Merger(checked, ExportRecord(uuid, rows, headings, keys), options)
         self._unchanged = 0
         """The number of rows before the first batch with a write, which need no second look."""
-        self._equal_to = array("q", [-1]) * checked.count
-        """For each row that equals its only candidate, the bucket of that document's `_id`."""
-        self._is_edited = bytearray(_BUCKETS_PER_ROW * checked.count)
-        """Whether a row edits a document of each bucket. A set of keys would take more memory."""
-        if options.mode != "delete":
-            batches = self._batches(0, is_empty=options.drop)
-            for batch in takewhile(lambda one: not one.lines, batches):
-                self._unchanged += batch.unchanged
-            deque(batches, maxlen=0)
+        self._keyless = KeylessDocuments(collection, checked, self._matcher.key_indexes)
+        batches = self._batches(0, is_empty=options.drop)
+        for batch in takewhile(lambda one: not one.lines, batches):
+            self._unchanged += batch.unchanged
+        deque(batches, maxlen=0)
 
     def __iter__(self) -> Iterator[Batch]:
         yield Batch(unchanged=self._unchanged)
@@ -101,43 +97,29 @@ class TableMerge:
         kept = (
             checked.cells if checked.cells and checked.cells.count else repeat(None, checked.count)
         )
-        entries = islice(zip(checked.spool, kept, count(), strict=False), start, None)
-        for block in in_blocks(entries, lambda entry: len(entry[0][1]) + stored_size):
-            unsettled = [entry for entry in block if not self._is_settled(entry[2])]
-            documents = bson_codec.decode_all([raw for (_, raw), _, _ in unsettled])
+        pairs = islice(zip(checked.spool, kept, strict=True), start, None)
+        for block in in_blocks(pairs, lambda pair: len(pair[0][1]) + stored_size):
+            documents = bson_codec.decode_all([raw for (_, raw), _ in block])
             is_exact = checked.sample and not is_empty and options.mode != "delete"
             same = self._matcher.stored_bson(documents) if is_exact else ()
-            rows = {
-                at: TableRow.of(line, cells, document, checked.columns)
-                for ((line, raw), cells, at), document in zip(unsettled, documents, strict=True)
+            rows = [
+                TableRow.of(line, cells, document, checked.columns)
+                for ((line, raw), cells), document in zip(block, documents, strict=True)
                 if raw not in same
-            }
-            found = {} if is_empty else self._matcher.candidates(list(rows.values()))
+            ]
+            found = {} if is_empty else self._matcher.candidates(rows)
             deleted: set[int] = set()
             writes = []
-            for at, row in rows.items():
-                buckets = list(map(self._bucket, found.get(row.line, ())))
+            for row in rows:
                 with suppress(SkippedRowError):
-                    writes.append((row.line, operation := self._for_row(row, found, deleted)))
-                    if operation is not None:
-                        for bucket in buckets:
-                            self._is_edited[bucket] = True
-                    elif len(buckets) == 1:
-                        self._equal_to[at] = buckets[0]
+                    writes.append((row.line, self._for_row(row, found, deleted)))
             unchanged = len(block) - sum(operation is not None for _, operation in writes)
             yield from _batches(writes, 0 if options.mode == "delete" else unchanged)
-
-    def _bucket(self, document: Document) -> int:
-        return hash(order.key(document.get("_id"))) % len(self._is_edited)
-
-    def _is_settled(self, at: int) -> bool:
-        """Return whether the rehearsal found a row equal to a document that no row edits."""
-        return self._equal_to[at] >= 0 and not self._is_edited[self._equal_to[at]]
 
     def _for_row(self, row: TableRow, found: dict[int, list[Document]], deleted: set[int]) -> Any:
         stored = next((one for one in found.get(row.line, ()) if id(one) not in deleted), None)
         if stored is None or self._matcher.is_claimed(row, stored):
-            return None if self._options.mode == "delete" else self._for_new(row)
+            return self._for_unmatched(row)
         # The key is included because it may be the shard key, and `_id` is unique per shard.
         keys = {path: key_value(stored, path) for path in ("_id", *self._options.upsert_fields)}
         if self._options.mode == "delete":
@@ -150,21 +132,31 @@ class TableMerge:
             return ReplaceOne(_filter(keys), encode_document(stored))
         return None
 
-    def _for_new(self, row: TableRow) -> Any:
-        if self.merger.was_deleted(row):
+    def _for_unmatched(self, row: TableRow) -> Any:
+        is_deletion = self._options.mode == "delete"
+        if not is_deletion and (self.merger.was_deleted(row) or self._is_keyless_export(row)):
             return None
         for index in self._matcher.key_indexes:
             column, cell = self._checked.columns[index], row.cells[index]
-            is_new_id = cell == "" and column.path[0] == "_id"
-            if cell in column.type.nulls and not is_new_id:
+            if cell != "" and cell in column.type.nulls:
                 raise TransferError(
                     f"the key {excerpt(column.name)} has no value, but {excerpt(cell)}; correct "
                     f"it, or {column.profile.flag('auto')} to match it as text",
                     row.line,
                 )
+        if is_deletion:
+            self.merger.check_key(row, self._matcher.key_indexes)
+            return None
         document: Document = {}
         self.merger.apply(row, document, is_new=True)
-        return _operation(row.line, bson_codec.encode(document), self._options, is_row=True)
+        raw = bson_codec.encode(document)
+        return _operation(row.line, raw, self._options, is_table=True, is_literal=True)
+
+    def _is_keyless_export(self, row: TableRow) -> bool:
+        """In a table with `_id`, that column has already identified such a row."""
+        if self._options.drop or self._matcher.key_columns["_id"]:
+            return False
+        return self._matcher.has_blank_key(row) and self._keyless.claim(row)
 
 
 def _export_record(
@@ -178,14 +170,19 @@ def _export_record(
     if not any(rows) and options.mode != "delete":
         raise TransferError(
             "the workbook was exported from a pipeline or a view, without a header, or without "
-            "the privilege to list collections, so its edits cannot be told from later changes; "
-            "export the collection itself, or add --overwrite to write every cell"
+            "the privilege to list collections, so a merge cannot distinguish edits from later "
+            "changes; export the collection itself, or add --overwrite to write every cell"
         )
     return uuid, rows
 
 
-def _operation(line: int, raw: bytes, options: WriteOptions, *, is_row: bool = False) -> Any:
-    """Return a document's operation for a `Batch`, or None if there is nothing to delete."""
+def _operation(
+    line: int, raw: bytes, options: WriteOptions, *, is_table: bool, is_literal: bool = False
+) -> Any:
+    """Return a document's operation for a `Batch`, or None if there is nothing to delete.
+
+    With `is_literal`, a dot in a field's name does not denote a path.
+    """
     if error := size_error(raw):
         return Problem(line, error)
     exact = write_options([raw]) if options.keeps_empty_timestamps else {}
@@ -195,13 +192,13 @@ def _operation(line: int, raw: bytes, options: WriteOptions, *, is_row: bool = F
         return insert
     document = bson_codec.decode(raw)
     keys = {path: key_value(document, path) for path in options.upsert_fields}
-    if all(value is None for value in keys.values()):
+    if all(is_blank_key(value) if is_table else value is None for value in keys.values()):
         return None if options.mode == "delete" else insert
     if options.mode == "delete":
         return DeleteOne(_filter(keys))
     if options.mode == "merge":
         update: Any = {"$set": whole}  # as in mongoimport, a dotted name is a path
-        if is_row:
+        if is_literal:
             update = _update(document, [(name,) for name in document])
         return UpdateOne(_filter(keys), update, upsert=True)
     if next(iter(document)).startswith("$"):

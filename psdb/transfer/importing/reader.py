@@ -16,6 +16,7 @@ from pymongo.collection import Collection
 from pymongo.errors import OperationFailure
 
 from psdb.transfer import importing, parquet
+from psdb.transfer.cells.forms import format_cell, worksheet_cell
 from psdb.transfer.errors import Problem, TransferError, UsageError, listing
 from psdb.transfer.extended_json.reader import JsonReader
 from psdb.transfer.options import ReadOptions
@@ -52,6 +53,7 @@ class CheckedInput:
             inferred types are then left to the merge, which may not use those types. It is empty
             for Parquet, whose cells are the values of the documents.
         sample: For a table, the first documents of the collection.
+        exported_cell: Returns the cell that an export in the table's format has for a value.
     """
 
     options: ReadOptions
@@ -66,6 +68,7 @@ class CheckedInput:
     damaged_lines: list[Problem] = field(default_factory=list)
     sample: list[Document] = field(default_factory=list)
     export_record: tuple[str, list[str]] | None = None
+    exported_cell: Callable[[Any], Any] = format_cell
 
     @property
     def count(self) -> int:
@@ -118,6 +121,7 @@ class CheckedInput:
         elif is_workbook(file):
             self._check_options("a workbook")
             self.options = replace(self.options, unescape_formulas=False)
+            self.exported_cell = worksheet_cell
             with open_workbook(file, self.options) as table:
                 self._read_table(table)
         elif parquet.is_parquet(file):

@@ -24,10 +24,11 @@ from psdb.transfer.errors import TransferError
 from psdb.transfer.raw_documents import collection_uuid
 from psdb_base.documents import order
 from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
+from support.blank_keys import check_blank_keys
 from support.export_kit import psdb
 from support.merge_kit import merge, store, stored
 from support.servers import Server
-from support.slices import examples
+from support.slices import examples, size
 from support.transfer_kit import export, same_bson, xls
 
 FORMATS = ("csv", "tsv", "xlsx")
@@ -219,13 +220,13 @@ def test_placeholders_in_a_merge(things) -> None:
 def test_a_placeholder_does_not_match_a_document_without_a_key(things, options) -> None:
     documents = [{"_id": 1, "k": None, "n": 7}, {"_id": 2, "n": 8}, {"_id": 3, "k": 1, "n": 9}]
     store(things, documents)
-    with pytest.raises(TransferError, match="line 2: the key 'k' has no value, but 'NA'"):
-        merge(things, "k,n\nNA,0\n1,0\n", read=options, upsert_fields=["k"])
-    merge(things, "k,n\nNA,0\n1,0\n", read=options, upsert_fields=["k"], mode="delete")
-    assert stored(things) == documents[:2]
+    for mode in ("merge", "delete"):
+        with pytest.raises(TransferError, match="line 2: the key 'k' has no value, but 'NA'"):
+            merge(things, "k,n\nNA,0\n1,0\n", read=options, upsert_fields=["k"], mode=mode)
+    assert stored(things) == documents
 
 
-def test_a_merge_of_xls_tells_an_error_from_a_blank_cell(things) -> None:
+def test_a_merge_of_xls_distinguishes_an_error_from_a_blank_cell(things) -> None:
     store(things, [{"_id": 1, "n": 20}])
     cells = {(0, 0): "_id", (0, 1): "n", (1, 0): 1}
     with pytest.raises(TransferError, match="'#DIV/0!' in column 'n' is an error"):
@@ -371,6 +372,47 @@ def test_a_blank_key_does_not_match_a_document_without_the_field(things) -> None
     merge(things, "k,v\n,2\n", mode="delete", upsert_fields=["k"])
     merge(things, "k,v\n,2\n", upsert_fields=["k"])
     assert [one["v"] for one in stored(things)] == [1, 2]
+
+
+@pytest.mark.parametrize("kind", FORMATS)
+@pytest.mark.parametrize("seed", range(size(4, 100)))
+def test_generated_blank_keys(things, monkeypatch, kind, seed) -> None:
+    monkeypatch.setattr(spool, "_BLOCK_ITEMS", 7)
+    check_blank_keys(things, seed, kind, lambda rows: export(rows, format=kind))
+
+
+def test_blank_keys_in_a_csv_file_as_a_spreadsheet_saves_it(things) -> None:
+    store(things, [{"k": "", "price": Decimal128("19.90"), "ok": True, "at": DAY}])
+    table = "k;price;ok;at\n" + ";19,9;TRUE;31.01.2026 12:00\n" * 2
+    result = merge(things, table, upsert_fields=["k"])
+    assert (result.unchanged, len(stored(things))) == (1, 2)
+
+
+def test_blank_keys_without_the_comparison(things) -> None:
+    """A user without the `find` privilege merges in this way. In JSON, "" remains a key."""
+    merge(things, "k,v\na,1\n,2\n,4\n", read={"keep_cells": False}, upsert_fields=["k"])
+    merge(things, '{"k": "", "v": 5}', "json", upsert_fields=["k"])
+    assert sorted(one["v"] for one in stored(things)) == [1, 4, 5]
+
+
+def test_blank_keys_with_drop(things, monkeypatch) -> None:
+    monkeypatch.setattr(spool, "_BLOCK_ITEMS", 1)
+    store(things, [{"k": "", "v": 1}])
+    merge(things, "k,v\n,1\n,1\n", read={"drop": True}, upsert_fields=["k"], drop=True)
+    assert [one["v"] for one in stored(things)] == [1, 1]
+
+
+@pytest.mark.parametrize("kind", FORMATS)
+@pytest.mark.parametrize("key", [ID, 1, DAY, Binary(bytes(16), 4)], ids=repr)
+def test_a_key_of_another_type_stops_a_deletion(things, monkeypatch, kind, key) -> None:
+    monkeypatch.setattr(spool, "_BLOCK_ITEMS", 1)
+    store(things, documents := [{"_id": key, "n": 1}])
+    rows = [{"_id": key, "n": "x"}, {"_id": "abc", "n": "x"}]
+    with pytest.raises(TransferError, match=r"line 3: 'abc' in column '_id' is not of the stored"):
+        merge(things, export(rows, format=kind), kind, mode="delete")
+    assert same_bson(stored(things), documents)
+    # Neither a key whose document is gone nor the type of another column is an error.
+    assert merge(things, export(rows[:1] * 2, format=kind), kind, mode="delete").written == 1
 
 
 def test_a_file_from_compass_is_merged(things) -> None:
