@@ -21,7 +21,7 @@ from support.merge_kit import merge, store, stored
 from support.slices import size
 from support.transfer_kit import export, same_bson
 
-NAMES = ["a", "b", "c", "No.", "x.y", "two  words", "0", "é", "price (USD)", "*", "^a$"]
+NAMES = ["a", "b", "c", "No.", "x.y", "two  words", "0", "é", "É", "price (USD)", "*", "^a$"]
 TEXTS = ["", " a ", "007", "10115", "NA", "{}", "2026-01-31", "65a000000000000000000001", "é\0"]
 KEYS = {
     "binary": lambda r: r.randbytes(r.choice([1, 12, 16])),

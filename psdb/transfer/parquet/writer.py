@@ -97,7 +97,7 @@ class _Field:
         self._kinds: set[str] = set()
         self.children: dict[str, _Field] = {}
         """The fields of an object. The elements of an array have the name "element"."""
-        self._lowercase_names: set[str] = set()
+        self._lowercase_names: set[bytes] = set()
         self._has_wide_integer = False
         self._whole_digits, self._scale = 1, 0
 
@@ -107,12 +107,13 @@ class _Field:
     def _child(self, name: str, path: str) -> _Field:
         if name not in self.children:
             child = _Field(path, self._all_paths, (*self._parents, *self._kinds))
-            if not name or name.lower() in self._lowercase_names:
+            lowercase = name.encode().lower()  # DuckDB ignores the case of ASCII letters only
+            if not name or lowercase in self._lowercase_names:
                 cause = "differs from another only in case" if name else "has an empty name"
                 raise child._error(
                     f"{cause}, which DuckDB would change", "rename it with --pipeline"
                 )
-            self._lowercase_names.add(name.lower())
+            self._lowercase_names.add(lowercase)
             self.children[name] = child
         return self.children[name]
 
