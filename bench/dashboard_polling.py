@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -17,7 +18,8 @@ from urllib.request import Request, urlopen
 import deployments
 from pymongo import MongoClient
 
-WARM_UP_SECONDS = 6
+ROUNDS = 3
+WARM_UP_SECONDS = 4
 SIZES = ((1, 2), (1, 5000), (200, 5000))
 """The number of sharded collections, and of chunks in the first one."""
 
@@ -47,7 +49,7 @@ def cost(cluster: deployments.Deployment, python: Path | str, seconds: float) ->
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("baseline", type=Path, help="a checkout that has its own .venv")
-    parser.add_argument("--seconds", type=float, default=30)
+    parser.add_argument("--seconds", type=float, default=10)
     options = parser.parse_args()
     with (
         tempfile.TemporaryDirectory() as directory,
@@ -63,7 +65,10 @@ def main() -> None:
             for number in range(1, collections):
                 client.admin.command("shardCollection", f"bench.c{number}", key={"n": 1})
             pythons = options.baseline / ".venv/bin/python", sys.executable
-            costs = [f"{cost(cluster, python, options.seconds):8.1f}" for python in pythons]
+            rounds = [
+                [cost(cluster, one, options.seconds) for one in pythons] for _ in range(ROUNDS)
+            ]
+            costs = [f"{statistics.mean(column):8.1f}" for column in zip(*rounds, strict=True)]
             print(f"{collections:11} {chunks:6}", *costs, flush=True)
 
 

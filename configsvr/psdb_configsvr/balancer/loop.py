@@ -128,8 +128,12 @@ class Balancer:
 
     def placement_of(self, row: Document) -> Placement:
         """Return a collection's placement, reusing the cached chunks if they are current."""
-        store = self.cluster.store
-        return Placement(store, chunks.ChunkMap(store, row), self._placements.get(row["_id"]))
+        store, ns = self.cluster.store, row["_id"]
+        # A stopped balancer has no rounds to fill the cache, and its status is still polled.
+        self._placements[ns] = Placement(
+            store, chunks.ChunkMap(store, row), self._placements.get(ns)
+        )
+        return self._placements[ns]
 
     async def _split_at_zones(self, row: Document) -> None:
         store, ns = self.cluster.store, row["_id"]

@@ -7,7 +7,7 @@ names, and of a few others in turn, because a failover can lose an entry of the 
 from __future__ import annotations
 
 from collections import deque
-from itertools import takewhile
+from itertools import count, takewhile
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
@@ -23,6 +23,8 @@ from psdb_base.documents.values import Document
 ZONES_MAX: Final = 2000
 _CHECKED_IN_TURN: Final = 5
 """The collections whose chunks each refresh checks, although the changelog does not name them."""
+_CONFIG_EVERY: Final = 5
+"""The addresses of the config servers cost two requests, and rarely change."""
 _MOVES: Final = {"moveChunk.commit": "moved", "moveChunk.error": "failed to move"}
 
 
@@ -55,6 +57,7 @@ class Catalog:
         self._placements: dict[str, Placement] = {}
         self._turns: deque[str] = deque()
         self._last_logged: Any = None
+        self._refreshes = count()
 
     def addresses(self) -> list[str]:
         """Return the network addresses of all shard members and config servers."""
@@ -81,7 +84,8 @@ class Catalog:
             for shard in topology.shards(client)
         ]
         self.routers = [row["_id"] for row in topology.routers(client)]
-        if config_servers := topology.config_servers(client):
+        is_due = next(self._refreshes) % _CONFIG_EVERY == 0 or not self.config
+        if is_due and (config_servers := topology.config_servers(client)):
             self.config = config_servers.addresses
         self._read_chunks(config)
         tags = list(config["tags"].find().sort([("ns", 1), ("min", 1)]).limit(ZONES_MAX + 1))
