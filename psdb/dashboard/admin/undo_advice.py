@@ -20,7 +20,8 @@ def advise(session: Session, request: Document) -> Document:
     """Return `commands`, which is empty if the change cannot be undone.
 
     The request names a database and perhaps a collection. `isWrite` means that documents of that
-    collection were changed, as opposed to a drop.
+    collection were changed, as opposed to a drop. `mayBeSingle` means that it may have updated only
+    one, which the list would omit.
     """
     database, name = database_of(session, request), str(request.get("collection") or "")
     is_system = database.name in ("config", "local") or name.startswith("system.")
@@ -37,7 +38,8 @@ def advise(session: Session, request: Document) -> Document:
     login = ["--username", session.user] if session.user else []
     if session.user and session.source != "admin":
         login += ["--authenticationDatabase", session.source]
-    commands = [[*place, "--namespace", namespace], ["NAME", *place, *login]]
+    single = ["--minDocuments", "1"] if request.get("mayBeSingle") else []
+    commands = [[*place, "--namespace", namespace, *single], ["NAME", *place, *login]]
     return {
         "commands": [shlex.join(["psdb", "undo", *words]) for words in commands],
         "hasDirectory": bool(directory),

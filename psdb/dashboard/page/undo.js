@@ -5,11 +5,11 @@ import {h} from "./dom.js";
 
 export const forgetUndo = () => document.getElementById("undo")?.remove();
 
-/** Shows the commands, if `psdb undo` applies. `isWrite` distinguishes a change of documents from a drop. */
-export async function offerUndo({db, collection}, isWrite) {
+/** Shows the commands, if `psdb undo` applies. The call `undoAdvice` describes the `facts`. */
+export async function offerUndo({db, collection}, facts) {
   forgetUndo();
   const time = new Date().toISOString().slice(11, 19);
-  const {commands = [], hasDirectory} = await callApi("undoAdvice", {db, collection, isWrite}).catch(() => ({}));
+  const {commands = [], hasDirectory} = await callApi("undoAdvice", {db, collection, ...facts}).catch(() => ({}));
   if (!commands.length) return;
   forgetUndo();
   const [list, reverse] = commands.map((text) => h("code", {}, text));
@@ -23,10 +23,10 @@ export async function offerUndo({db, collection}, isWrite) {
 export async function applyUndoable(call, request, {isWrite = false} = {}) {
   try {
     const reply = await applyChange(call, request);
-    if (reply.deleted !== 0 && reply.modified !== 0) offerUndo(request, isWrite);
+    if (reply.deleted !== 0 && reply.modified !== 0) offerUndo(request, {isWrite, mayBeSingle: reply.modified === 1});
     return reply;
   } catch (error) {
-    if (error.mayHaveChanged) offerUndo(request, isWrite);
+    if (error.mayHaveChanged) offerUndo(request, {isWrite, mayBeSingle: isWrite});
     throw error;
   }
 }

@@ -279,11 +279,28 @@ def test_the_commands_that_the_page_shows_undo_the_change(page, db, action, tmp_
     preview_change_of_all(page, action)
     page.confirm()
     assert contents(db[name]) != before
+    undo_as_shown(page)
+    assert contents(db[name]) == before
+
+
+@pytest.mark.parametrize(("stage", "count"), [("$merge", 1), ("$merge", 3000), ("$out", 3)])
+def test_those_commands_undo_a_pipeline(page, db, stage, count, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    db.c.insert_many({"_id": n, "n": "result"} for n in range(count))
+    db.kept.insert_many({"_id": n, "n": "stored"} for n in range(count))
+    page.open("c")
+    page.run(f"[{{{stage}: 'kept'}}]")
+    page.confirm()
+    undo_as_shown(page)
+    restored = db.kept_restored if stage == "$out" else db.kept
+    assert restored.count_documents({"n": "stored"}) == count
+
+
+def undo_as_shown(page):
     page.wait("#undo")
     listing, reversal = (shlex.split(text)[1:] for text in page.texts("#undo code"))
     *_, operation = re.findall(r"^\d+-\d+-\w+", run_psdb(*listing).stdout, re.MULTILINE)
-    undo = run_psdb(*(operation if word == "NAME" else word for word in reversal), "--yes")
-    assert contents(db[name]) == before, undo
+    run_psdb(*(operation if word == "NAME" else word for word in reversal), "--yes")
 
 
 def test_no_undo_is_offered_for_a_capped_collection(page, db):

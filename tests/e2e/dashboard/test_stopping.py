@@ -159,6 +159,19 @@ def test_moving_a_database_has_no_button(operator, cluster, db):
         move.result()
 
 
+def test_a_search_index_build_shows_the_command_that_ends_it(operator, db):
+    words = " ".join(f"w{n}" for n in range(3000))
+    db.plain.insert_many({"t": words} for _ in range(3000))
+    model = {"name": "s", "definition": {"mappings": {"dynamic": True}}}
+    with ThreadPoolExecutor() as pool:
+        pool.submit(db.plain.create_search_index, model)
+        drop = 'db.getSiblingDB("work").getCollection("plain").dropSearchIndex("s")'
+        operator.wait(f"{ROW}:has-text('{drop}')")
+        assert (len(operator.texts(ROW)), operator.texts(STOP)) == (1, [])
+        db.plain.drop_search_index("s")
+        assert_ended(operator, db)
+
+
 def test_an_update_is_shown_exactly(operator, db):
     slow = {"$where": "sleep(200); return true", "k": {"$ne": 2**53 + 1}}
     with ThreadPoolExecutor() as pool:

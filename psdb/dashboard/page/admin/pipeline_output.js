@@ -20,7 +20,7 @@ export async function runPipeline(view, signal) {
       const outcome = `The pipeline has written its results to ${target.db}.${target.collection}.`;
       replace(state, notice(outcome));
       if (!state.isConnected) toast(outcome);
-      if (first.content.length) offerUndo(target, !target.isReplaced);
+      if (first.content.length) offerUndo(target, {isWrite: !target.isReplaced, mayBeSingle: !target.isReplaced});
     } catch (error) {
       if (error.isStale) showNotRun();
       else replace(state, errorText(error.message));
