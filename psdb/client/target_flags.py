@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import argparse
 import getpass
+import io
+import os
 import re
+import sys
 import warnings
 from typing import Final
 from urllib.parse import urlencode
@@ -69,10 +72,12 @@ def target_of(
     *,
     default: str = DEFAULT_ADDRESS,
     is_strict: bool = True,
+    logs_in: bool = True,
 ) -> Target:
-    """Return what the flags and a positional `address` name, and ask for a missing password.
+    """Return what the flags and a positional `address` name.
 
-    Raises UsageError if they contradict each other.
+    A tool that `logs_in` asks for a missing password. Raises UsageError if the flags contradict
+    each other.
     """
     given = _read_config(options.config) if options.config else {}
     stored_uri = given.pop("uri", None)
@@ -93,10 +98,14 @@ def target_of(
         return Target(directory=directory)
     text = (default or None) if text is None else text
     target = Target() if text is None else Target.parse(text, is_strict=is_strict)
-    target = target._replace(login=_login(target, given))
-    if options.passwordFile and "username" not in target.login:
-        raise UsageError("--passwordFile needs a user", "add --username")
-    return target
+    login = _login(target, given)
+    if "username" not in login:
+        if "password" in given and not options.password:
+            file = options.passwordFile or options.config
+            raise UsageError(f"the password in {file} needs a user", "add --username")
+    elif logs_in and login.get("authMechanism") not in EXTERNAL_MECHANISMS:
+        login["password"] = login.get("password") or _ask_password(login["username"])
+    return target._replace(login=login)
 
 
 def flags_of(target: Target) -> list[str]:
@@ -133,20 +142,30 @@ def _login(target: Target, given: Document) -> Document:
         is_stated = name != "authSource" or "authsource" in target.options
         if is_stated and given[name] != target.login[name]:
             raise UsageError(f"a flag and the connection string differ in {name}", "give only one")
-    login = {**target.login, **given}
-    if "username" in login and login.get("authMechanism") not in EXTERNAL_MECHANISMS:
-        login["password"] = login.get("password") or _ask_password(login["username"])
-    return login
+    return {**target.login, **given}
 
 
 def _ask_password(user: str) -> str:
     """Ask at the terminal. Without one, the first line of the standard input is the password."""
     try:
-        with warnings.catch_warnings(action="ignore", category=getpass.GetPassWarning):
-            return getpass.getpass(f"Password for {user}: ")
+        with warnings.catch_warnings(action="error", category=getpass.GetPassWarning):
+            password = getpass.getpass(f"Password for {user}: ")
+    except getpass.GetPassWarning:
+        password = _first_line_of_input()
     except EOFError:
+        password = ""
+    if not password:
         remedy = "give it with --passwordFile or --config"
-        raise UsageError(f"there is no password for {user}", remedy) from None
+        raise UsageError(f"there is no password for {user}", remedy)
+    return password
+
+
+def _first_line_of_input() -> str:
+    """Read without a buffer, which would also consume the documents or the script that follow."""
+    if sys.stdin is None:
+        return ""
+    with io.FileIO(sys.stdin.fileno(), closefd=False) as unbuffered:
+        return os.fsdecode(unbuffered.readline()).rstrip("\r\n")
 
 
 def _read(path: str) -> str:

@@ -149,6 +149,9 @@ def run(flags: argparse.Namespace) -> int:
         if collection is None:
             check_keys(checked, write_options)
             return _dry_run(flags, checked)
+        if "password" in target.login and not checked.count:
+            # If the password was forgotten, the input's only line has been taken for it.
+            collection.database.command("ping")
         result = LoadResult()
         try:
             with Progress("psdb import", checked.count, "documents", quiet=flags.quiet) as progress:

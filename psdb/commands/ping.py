@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import partial
 
 from psdb.client import raw_connection, target_flags
+from psdb.terminal import argument_types as types
 from psdb.terminal.arguments import Flags
 from psdb.terminal.errors import CommandError
 from psdb_base.documents.values import Document
@@ -19,7 +20,7 @@ def declare(flags: Flags) -> None:
     text = "address of the server; multiple addresses are tried in order"
     flags.add("address HOST:PORT[,…]|URI", text, nargs="?")
     text = "time to wait for a response (default: %(default)g)"
-    flags.add("--timeout SECONDS", text, type=float, default=5.0)
+    flags.add("--timeout SECONDS", text, type=types.seconds, default=5.0)
     text = "fail unless the server can serve clients: a member must be primary or secondary, and "
     flags.add("--ready", f"{text}a router must have a shard")
     target_flags.declare(flags)
@@ -27,7 +28,8 @@ def declare(flags: Flags) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Return 0 if one of the servers responds, otherwise 1."""
-    target, ready = target_flags.target_of(options, options.address), options.ready
+    target = target_flags.target_of(options, options.address, logs_in=False)
+    ready = options.ready
     try:
         tls = target.tls_context()
     except OSError as error:
@@ -36,7 +38,7 @@ def run(options: argparse.Namespace) -> int:
         try:
             send = partial(_command, address, options.timeout, tls)
             reply = _check_ready(send) if ready else send({"ping": 1, "$db": "admin"})
-        except (OSError, MongoError) as error:
+        except (OSError, MongoError, UnicodeError) as error:  # the last is for a bad host name
             sys.stderr.write(f"{address}: {error}\n")
             continue
         if reply.get("ok") == 1.0:

@@ -37,7 +37,7 @@ def run(options: argparse.Namespace) -> int:
     if address and "://" not in address and address.lower().endswith(_SCRIPT_SUFFIXES):
         address, scripts = None, [address, *scripts]
     elif address and (options.host or options.server_port) and not set(address) & set(":/."):
-        address, database = None, address
+        database, address = address, None
     options.file = [*options.file, *scripts]
     target = target_flags.target_of(options, address)
     if notice := optional.absence("quickjs"):

@@ -11,13 +11,14 @@ from typing import Final
 from psdb.client import target_flags
 from psdb.status.rendering import render
 from psdb.status.report import has_primaries, try_collect
+from psdb.terminal import argument_types as types
 from psdb.terminal.arguments import Flags
 from psdb.terminal.errors import UsageError
 from psdb.terminal.messages import print_line
 
 _CLEAR: Final = "\x1b[H\x1b[2J"
 _WATCH_SECONDS: Final = 2.0
-_DURATION: Final = re.compile(r"[\d.,]+(?:ms|s|m|h)|\d+,\d+|")
+_DURATION: Final = re.compile(r"[\d.,]+(?:ms|s|m|h)|\d+,\d+|-[\d.]+|")
 
 
 def declare(flags: Flags) -> None:
@@ -51,8 +52,8 @@ def run(options: argparse.Namespace) -> int:
 def _address_and_interval(options: argparse.Namespace) -> tuple[str | None, float | None]:
     """Separate the two, because argparse gives `--watch` an address that follows it."""
     try:
-        return options.address, None if options.watch is None else float(options.watch)
-    except ValueError:
+        return options.address, None if options.watch is None else types.seconds(options.watch)
+    except argparse.ArgumentTypeError:
         if options.address is not None or _DURATION.fullmatch(options.watch):
             raise UsageError(f"argument --watch: expected seconds, not '{options.watch}'") from None
         return options.watch, _WATCH_SECONDS

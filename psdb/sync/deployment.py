@@ -56,11 +56,14 @@ class Deployment:
     """
 
     def __init__(self, uri: str) -> None:
-        self.client: MongoClient[Document] = MongoClient(
-            _without_ignored_options(uri),
-            serverSelectionTimeoutMS=10_000,
-            datetime_conversion="DATETIME_AUTO",
-        )
+        try:
+            self.client: MongoClient[Document] = MongoClient(
+                _without_ignored_options(uri),
+                serverSelectionTimeoutMS=10_000,
+                datetime_conversion="DATETIME_AUTO",
+            )
+        except ValueError as error:
+            raise SyncError(f"invalid connection string: {error}") from None
         self.read_after: Timestamp | None = None
         self._is_router: bool | None = None
 

@@ -64,6 +64,10 @@ def connection_limit(text: str) -> int:
     return int(_number(text, 5, 1_000_000))
 
 
+def seconds(text: str) -> float:
+    return _number(text, 0, 1e9)
+
+
 def hours(text: str) -> float:
     return _number(text, 0, 1e9)
 

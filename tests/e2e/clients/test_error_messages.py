@@ -97,6 +97,26 @@ def test_bad_paths_and_connection_strings(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", [KeyError, ValueError])
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("ping ADDRESS --timeout=-1", "not between 0 and"),
+        ("ping ADDRESS --timeout=inf", "not between 0 and"),
+        ("ping a..b:1", "a..b:1: "),
+        ("status ADDRESS --watch=-1", "expected seconds"),
+        ("status ADDRESS --watch=nan", "expected seconds"),
+        ("sync --from mongodb://127.0.0.1:x/ --to mongodb://ADDRESS/", "invalid connection string"),
+    ],
+)
+def test_a_bad_value_is_no_unexpected_error(
+    bound: socket.socket, tmp_path: Path, words: str, message: str
+) -> None:
+    arguments = words.replace("ADDRESS", f"127.0.0.1:{bound.getsockname()[1]}").split()
+    done = run_psdb(*arguments, *[f"--state={tmp_path}"] * (arguments[0] == "sync"))
+    assert (done.returncode > 0, message in done.stderr) == (True, True), done.stderr
+    assert "unexpected" not in done.stderr
+
+
 def test_an_unexpected_error_has_no_traceback(
     kind: type[Exception],
     monkeypatch: pytest.MonkeyPatch,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import os
 import random
 import subprocess
 import sys
@@ -111,14 +112,39 @@ def test_a_tool_logs_in_with_each_spelling(tool, secured, tmp_path, capfd):
         assert code == 0 or is_refused or "no such write" in errors, errors
 
 
+def unattended(server, *words, **options):
+    """Run a tool as ann, without a terminal."""
+    command = [sys.executable, "-m", "psdb", *words, f"--uri=ann@127.0.0.1:{server.port}"]
+    return subprocess.run(
+        command, capture_output=True, encoding="utf-8", start_new_session=True, **options
+    )
+
+
 @pytest.mark.long
-def test_an_unattended_tool_takes_a_piped_password_or_names_the_flags(secured):
-    command = [sys.executable, "-m", "psdb", "status", f"--port={secured[0].port}", "-u", "ann"]
-    options = {"capture_output": True, "encoding": "utf-8", "start_new_session": True}
-    assert subprocess.run(command, input=f"{PASSWORD}\n", **options).returncode == 0
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, **options)
+@pytest.mark.parametrize(
+    "options", [{"input": ""}, {"input": "\n"}, {"preexec_fn": lambda: os.close(0)}]
+)
+def test_an_unattended_tool_without_a_password_names_the_flags(secured, options):
+    done = unattended(secured[0], "status", **options)
     assert done.returncode == 2
     assert done.stderr.endswith("no password for ann; give it with --passwordFile or --config\n")
+    assert unattended(secured[0], "ping", **options).returncode == 0  # it does not log in
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("lines", "newline"), [(1, "\r\n"), (3000, "\n")])
+def test_all_input_after_a_piped_password_is_read(secured, lines, newline):
+    rows = newline.join([PASSWORD, *map(str, range(lines)), ""])
+    words = ["import", "-c", "piped", "--drop", "--type=csv", "--fields=_id"]
+    assert unattended(secured[0], *words, input=rows).returncode == 0
+    script = newline.join([PASSWORD, "db.piped.countDocuments()", ""])
+    assert unattended(secured[0], "shell", "--quiet", input=script).stdout == f"{lines}\n"
+
+
+@pytest.mark.long
+def test_an_import_fails_if_its_only_line_is_taken_for_the_password(secured):
+    done = unattended(secured[0], "import", "-c", "c", input='[{"a": 1}, {"a": 2}]\n')
+    assert (done.returncode, "Authentication failed" in done.stderr) == (1, True)
 
 
 @pytest.mark.parametrize(
@@ -136,6 +162,7 @@ def test_an_unattended_tool_takes_a_piped_password_or_names_the_flags(secured):
         ("mongodb://h/?tls=false --tls", "", "differ in tls"),
         ("-u ann -p x --passwordFile FILE", "s3cret", "either --password or --passwordFile"),
         ("--passwordFile FILE", "s3cret", "add --username"),
+        ("--config FILE", "password: s3cret", "add --username"),
         ("-u ann --passwordFile FILE", "\n", "must have one line"),
         ("-u ann --passwordFile FILE", "ann\ns3cret\n", "must have one line"),
         ("-u ann --passwordFile FILE.missing", "", "No such file"),
