@@ -71,9 +71,8 @@ def _checked(given: Target, dbpaths: list[str], sources: list[Source]) -> Target
     target = given if given.hosts else given.at(_uri_of(own, dbpaths[0]))
     with client_of(target) as client:
         hello = client.admin.command("hello")
-        routers = (one.address for one in _listed(dbpaths) if one.role == "router")
         if is_router(hello) and _process(hello) not in processes:
-            processes.update(_process(reply) for _, reply in hellos(target, routers))
+            processes.update(map(_process, _at_listed_ports(target, dbpaths, processes).values()))
         if not _is_own(target, client, hello, processes, sources):
             raise _foreign(dbpaths)
         if is_router(hello):
@@ -123,6 +122,17 @@ def _listed(dbpaths: Sequence[str]) -> list[cluster_file.Process]:
     return [one for path in dbpaths for one in cluster_file.read(Path(path)).values()]
 
 
+def _at_listed_ports(
+    login: Target, dbpaths: Sequence[str], processes: set[str]
+) -> dict[str, Document]:
+    """Return the `hello` of the processes of `psdb up`, unless none is one of those known.
+
+    Outside the cluster's container, its ports may be those of another cluster.
+    """
+    replies = dict(hellos(login, (one.address for one in _listed(dbpaths))))
+    return {} if processes and processes.isdisjoint(map(_process, replies.values())) else replies
+
+
 def _own_servers(
     login: Target,
     dbpaths: Sequence[str],
@@ -130,8 +140,9 @@ def _own_servers(
     known: list[server_file.RunningServer],
 ) -> dict[str, Document]:
     """Return the `hello` of servers on some directories, and of the routers of `psdb up`."""
-    if listed := _listed(dbpaths):
-        return dict(hellos(login, (one.address for one in listed)))
+    processes = {one.process_id for one in known}
+    if _listed(dbpaths):
+        return _at_listed_ports(login, dbpaths, processes)
     members = [
         row["host"]
         for one in sources
@@ -141,7 +152,6 @@ def _own_servers(
     if not known:
         return dict(hellos(login, members))
     # From another container, only the address in the configuration leads to the server.
-    processes = {one.process_id for one in known}
     replies = hellos(login, [*(address for one in known for address in one.addresses), *members])
     return dict(islice((row for row in replies if _process(row[1]) in processes), 1))
 

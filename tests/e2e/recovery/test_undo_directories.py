@@ -428,3 +428,18 @@ def test_bad_arguments(tmp_path, words, message):
         insert(tmp_path, [1])
     code, said = tool("undo", "--dbpath", str(tmp_path), *words)
     assert (code, message in said) == (1, True), said
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("topology", ["replica set", "two shards"])
+def test_other_servers_at_the_listed_ports_are_refused(tmp_path, topology):
+    """Outside a cluster's container, the ports in its `cluster.json` may be those of another."""
+    with deployed(tmp_path / "a", topology) as site, deployed(tmp_path / "b", topology) as other:
+        lose(other.client.shop)
+        lose(db := site.client.shop)
+        name = site.last(db)
+        shutil.copy(other.path / "cluster.json", site.path)
+        for flags, refusal in (([], "a known address"), (["--uri", other.uri], "does not run on")):
+            code, said = site.undo(name, *flags)
+            assert (code, refusal in said) == (1, True), said
+        assert not stored(other.client.shop.o)
