@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from psdb.terminal.errors import OpenError
-from psdb_base import optional
 from psdb_base.gateways import submodule_loader
 from psdb_base.version import PSDB_VERSION as __version__
 
@@ -49,6 +48,7 @@ def open(  # noqa: A001
             or by one with another `mongodb_version`.
     """
     from psdb.embedded.lease import for_client
+    from psdb_base import optional
 
     optional.warn_if_absent("icu")
     # The driver is imported while the server starts.
@@ -71,6 +71,7 @@ def open_async(
     """
     from psdb.embedded.async_client import PendingClient
     from psdb.embedded.lease import for_client
+    from psdb_base import optional
 
     optional.warn_if_absent("icu")
     return PendingClient(lambda: for_client(path, mongodb_version, read_only), options)

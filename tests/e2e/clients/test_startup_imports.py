@@ -54,3 +54,9 @@ def test_a_single_process_starts_without_its_commands(tmp_path):
     assert "psdb_shardsvr/commands/table.py" in files
     assert "psdb_shardsvr/commands/accounts/users.py" not in files
     assert "psdb_shardsvr/planning/" not in files
+
+
+def test_the_package_loads_only_its_error_and_its_version():
+    script = "import psdb, sys; print(*sorted(m for m in sys.modules if m.startswith('psdb_')))"
+    loaded = subprocess.check_output([sys.executable, "-c", script], text=True)
+    assert loaded.split() == ["psdb_base", "psdb_base.gateways", "psdb_base.version"]
