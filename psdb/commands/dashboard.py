@@ -20,7 +20,7 @@ from psdb.terminal.arguments import Flags
 from psdb.terminal.errors import CommandError
 from psdb.terminal.exit_codes import EXIT_CANNOT_LISTEN
 from psdb.terminal.failures import describe_listen_error
-from psdb.terminal.messages import print_line
+from psdb.terminal.messages import print_error, print_line
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import join_address
 from psdb_world.installation import keeping_code
@@ -50,7 +50,9 @@ def declare(flags: Flags) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Serve the dashboard until SIGINT or SIGTERM."""
-    target = target_flags.target_of(options, options.address)
+    target = target_flags.target_of(options, options.address, logs_in=False)
+    if "username" in target.login:
+        print_error("the given login is not used, because each visitor logs in", "psdb dashboard")
     with serving.served(target, "psdb dashboard", writes=options.allowWrites or None) as reached:
         _serve(options, reached)
     return 0
@@ -60,8 +62,8 @@ def _serve(options: argparse.Namespace, target: Target) -> None:
     dates.set_local_zone(UTC)  # the page shows UTC, and its user may be far from this machine
     with keeping_code():
         sessions = Sessions(
-            list(target.hosts),
-            _anonymous_options(target),
+            # Options such as `w=0` or `readPreference=secondary` must not apply to edits.
+            Target.parse(",".join(target.hosts))._replace(login=_anonymous_login(target)),
             real_world().secrets,
             may_write=options.allowWrites,
             write_flag="--dashboardWrites" if options.supervised else "--allowWrites",
@@ -74,8 +76,8 @@ def _serve(options: argparse.Namespace, target: Target) -> None:
     sessions.stop()
 
 
-def _anonymous_options(target: Target) -> Document:
-    """Return the client options of a browser that has not logged in.
+def _anonymous_login(target: Target) -> Document:
+    """Return the login of a browser that has not logged in.
 
     No one could log in to a directory without users, so the token then stands for its owner.
     """

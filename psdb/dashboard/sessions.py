@@ -20,6 +20,7 @@ import pymongo
 from pymongo import MongoClient, ReadPreference
 from pymongo.errors import OperationFailure, PyMongoError
 
+from psdb.client.target import Target
 from psdb.dashboard.errors import (
     BadRequestError,
     LoginRequiredError,
@@ -69,7 +70,7 @@ class Session:
 @dataclass(slots=True)
 class _Login:
     session: Session
-    client_options: Document = field(repr=False)
+    target: Target = field(repr=False)
     created: float
     last_used: float
 
@@ -81,8 +82,7 @@ class Sessions:
     """The open sessions by token.
 
     Args:
-        seeds: The cluster's seed addresses.
-        options: The `MongoClient` arguments of the anonymous session. A login adds its own.
+        target: The cluster, with the login of the anonymous session. A user's login extends it.
         secrets: Returns the given number of cryptographically secure random bytes.
         may_write: Whether the anonymous session may write in requests with the token.
         write_flag: The flag that would set `may_write`, in the command that the user ran.
@@ -94,22 +94,20 @@ class Sessions:
 
     def __init__(
         self,
-        seeds: list[str],
-        options: Document,
+        target: Target,
         secrets: Callable[[int], bytes],
         *,
         may_write: bool,
         write_flag: str = "--allowWrites",
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._seeds = seeds
+        self._target = target
         self._secrets = secrets
         self.edit_token = secrets(24).hex()
-        self._options = options
-        self._has_credential = "username" in options or "tlsCertificateKeyFile" in options
+        self._has_credential = "username" in target.login or "tlsCertificateKeyFile" in target.login
         self._clock = clock
         self._own_reads = OwnReadCounter()  # shared, because a server counts those of all sessions
-        monitor = ClusterMonitor(seeds, options, self._own_reads)
+        monitor = ClusterMonitor(target, self._own_reads)
         restart = "" if may_write else f"restart it with {write_flag}, and "
         self._visitor = Session(
             monitor, f"this dashboard is read-only; {restart}open the editing URL"
@@ -151,22 +149,23 @@ class Sessions:
     def log_in(self, request: Document) -> str:
         """Open a session and return its token. Raises BadRequestError if authentication fails."""
         options = {
-            **self._options,
+            **self._target.login,
             "username": str(request.get("user") or ""),
             "password": str(request.get("password") or ""),
             "authSource": str(request.get("source") or "admin"),
         }
         if not options["username"]:
             raise BadRequestError("a user name is required")
+        target = self._target._replace(login=options)
         try:
-            self._authenticate(options)
+            _authenticate(target)
         except PyMongoError as error:
             raise BadRequestError(self.outage or describe_failure(error)) from None
         token, now = self._secrets(32).hex(), self._clock()
-        monitor = ClusterMonitor(self._seeds, options, self._own_reads)
+        monitor = ClusterMonitor(target, self._own_reads)
         session = Session(monitor, "", options["username"], options["authSource"], may_edit=True)
         with self._lock:
-            self._logins[token] = _Login(session, options, now, now)
+            self._logins[token] = _Login(session, target, now, now)
             oldest = next(iter(self._logins)) if len(self._logins) > SESSIONS_MAX else None
         if oldest is not None:
             self.log_out(oldest, _DISPLACED)
@@ -214,24 +213,19 @@ class Sessions:
                 if not connection_status(login.session.monitor.client)["authenticatedUsers"]:
                     return _DROPPED
             if authenticate:
-                self._authenticate(login.client_options)
+                _authenticate(login.target)
         except PyMongoError as error:
             # An outage must not end the session: that is when the dashboard is needed most.
             if isinstance(error, OperationFailure) and error.code == Code.AUTHENTICATION_FAILED:
                 return _REJECTED
         return ""
 
-    def _authenticate(self, options: Document) -> None:
-        """Check credentials on a new connection; existing ones do not authenticate again."""
-        client: MongoClient[Document] = MongoClient(
-            self._seeds,
-            appname=APP_NAME,
-            serverSelectionTimeoutMS=_LOGIN_TIMEOUT_MS,
-            socketTimeoutMS=_LOGIN_TIMEOUT_MS,
-            **options,
-        )
-        with client:
-            connection_status(client)
+
+def _authenticate(target: Target) -> None:
+    """Check credentials on a new connection; existing ones do not authenticate again."""
+    client = target.client(_LOGIN_TIMEOUT_MS, appname=APP_NAME, socketTimeoutMS=_LOGIN_TIMEOUT_MS)
+    with client:
+        connection_status(client)
 
 
 def connection_status(client: MongoClient[Document], *, privileges: bool = False) -> Document:

@@ -15,6 +15,7 @@ from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
 from psdb.client import relaying, topology
+from psdb.client.target import Target
 from psdb.dashboard.errors import describe_failure
 from psdb.dashboard.monitoring.balance import Pace, read_balance
 from psdb.dashboard.monitoring.catalog import ZONES_MAX, Catalog
@@ -53,8 +54,7 @@ class ClusterMonitor:
     """Discovers and monitors the servers of a cluster with one user's credentials.
 
     Args:
-        seeds: The addresses given on the command line.
-        login: The `MongoClient` arguments for authentication and TLS.
+        target: The addresses given on the command line, and the user's login.
         own_reads: Counts the reads of all monitors of the dashboard.
 
     Attributes:
@@ -63,17 +63,17 @@ class ClusterMonitor:
         work: The running work, as of the latest state.
     """
 
-    def __init__(self, seeds: list[str], login: Document, own_reads: OwnReadCounter) -> None:
-        self._login = login
-        self._seeds = seeds
+    def __init__(self, target: Target, own_reads: OwnReadCounter) -> None:
+        self._target = target
+        self._seeds = target.hosts
         self._own_reads = own_reads
-        self.client = self._connect(appname=PAGE_APP_NAME)
+        self.client = target.client(_TIMEOUT_MS, appname=PAGE_APP_NAME)
         # A server must end a read when the dashboard does, or it would count it at another time.
-        self.polling_client = self._connect(
-            appname=APP_NAME, event_listeners=[own_reads], timeoutMS=STATUS_MS
+        self.polling_client = target.client(
+            _TIMEOUT_MS, appname=APP_NAME, event_listeners=[own_reads], timeoutMS=STATUS_MS
         )
         self.work: list[Work] = []
-        self._servers = {seed: ServerMonitor(seed, login, self._own_reads) for seed in seeds}
+        self._servers = {seed: ServerMonitor(seed, target, own_reads) for seed in target.hosts}
         self._catalog = Catalog()
         self._balance = Reading[Document | None](None)
         self._balance_read_at = 0.0
@@ -91,15 +91,10 @@ class ClusterMonitor:
         threading.Thread(target=self._read_health, name="health", daemon=True).start()
         threading.Thread(target=self._run, name="ticks", daemon=True).start()
 
-    def _connect(self, **more: Any) -> MongoClient[Document]:
-        return MongoClient(
-            self._seeds, serverSelectionTimeoutMS=_TIMEOUT_MS, **{**self._login, **more}
-        )
-
     def _start_monitor(self, address: str) -> ServerMonitor:
         if address in self._catalog.addresses():
-            return ServerMonitor(address, self._login, self._own_reads, self._relay)
-        return ServerMonitor(address, self._login, self._own_reads)
+            return ServerMonitor(address, self._target, self._own_reads, self._relay)
+        return ServerMonitor(address, self._target, self._own_reads)
 
     def _relay(self) -> MongoClient[Document] | None:
         """Return the client of a router that answers."""
@@ -135,14 +130,7 @@ class ClusterMonitor:
         """Run an `admin` command directly on one of the monitored servers."""
         if address not in self._servers:
             raise ValueError(f"{address} is not a server of this cluster")
-        client: MongoClient[Document] = MongoClient(
-            f"mongodb://{address}/",
-            directConnection=True,
-            appname=APP_NAME,
-            serverSelectionTimeoutMS=_TIMEOUT_MS,
-            **self._login,
-        )
-        with client:
+        with self._target.direct_client(address, _TIMEOUT_MS, appname=APP_NAME) as client:
             client.admin.command(command)
 
     def wait_for_update(self, after: int, seconds: float) -> Document:

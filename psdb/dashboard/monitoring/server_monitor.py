@@ -19,7 +19,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import takewhile
-from typing import Final
+from typing import Any, Final
 
 import pymongo
 from bson.errors import BSONError
@@ -27,6 +27,7 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure, PyMongoError
 
 from psdb.client import relaying, topology
+from psdb.client.target import Target
 from psdb.dashboard.errors import describe_failure, is_refusal
 from psdb.dashboard.monitoring.operation_rows import (
     APP_NAME,
@@ -61,7 +62,6 @@ KINDS: Final = ("insert", "query", "update", "delete", "getmore")
 _COUNTED: Final = MONITORING_COMMANDS | COUNTED_SEPARATELY
 _SLOW_QUERY_ID: Final = '"id":51803,'
 _LATENCIES: Final = ("readMicros", "writeMicros")
-_CREDENTIALS: Final = ("username", "password", "authSource", "authMechanism")
 _NOT_RELAYED: Final = "the router does not relay requests, for which it needs the config servers"
 _OWN_OPERATIONS: Final = {"$currentOp": {"allUsers": True, "localOps": True, "truncateOps": True}}
 
@@ -97,7 +97,7 @@ class ServerMonitor:
     def __init__(
         self,
         address: str,
-        login: Document,
+        target: Target,
         own_reads: OwnReadCounter,
         router: Callable[[], MongoClient[Document] | None] | None = None,
     ) -> None:
@@ -121,10 +121,10 @@ class ServerMonitor:
         self.last_response = time.monotonic()
         self.obstacle: str | None = relaying.NO_ROUTER
         self.is_in_reach = False
-        self.client = _connect(address, login | {"event_listeners": [own_reads]})
+        self.client = _connect(target, address, event_listeners=[own_reads])
         # A shard does not have the cluster's users, but tells anyone its role.
-        anonymous = {name: value for name, value in login.items() if name not in _CREDENTIALS}
-        self._greeter = self.client if anonymous == login else _connect(address, anonymous)
+        is_anonymous = target.login == target.tls
+        self._greeter = self.client if is_anonymous else _connect(target, address, logs_in=False)
         self._router = router
         self._relay: MongoClient[Document] | None = None
         self._asked_at: float | None = None
@@ -349,19 +349,18 @@ def _own_operations(router: MongoClient[Document]) -> list[Document]:
     return list(router.admin.aggregate([_OWN_OPERATIONS], batchSize=_OPERATIONS_BATCH))
 
 
-def _connect(address: str, login: Document) -> MongoClient[Document]:
-    return MongoClient(
-        f"mongodb://{address}/",
-        directConnection=True,
+def _connect(target: Target, address: str, **settings: Any) -> MongoClient[Document]:
+    return target.direct_client(
+        address,
+        _CONNECT_MS,
         connect=False,
         appname=APP_NAME,
-        serverSelectionTimeoutMS=_CONNECT_MS,
         connectTimeoutMS=_CONNECT_MS,
         socketTimeoutMS=STATUS_MS,
         heartbeatFrequencyMS=STATUS_MS,
         datetime_conversion="DATETIME_AUTO",  # a running command may contain any date
         serverMonitoringMode="poll",
-        **login,
+        **settings,
     )
 
 

@@ -15,6 +15,7 @@ from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
 from e2e.dashboard.dashboards import Dashboard
+from psdb.client.target import Target
 from psdb.dashboard.origins import OriginPolicy
 from psdb.dashboard.sessions import IDLE_SECONDS, LIFETIME_SECONDS, LoginRequiredError, Sessions
 from support.servers import Server
@@ -102,8 +103,8 @@ class Fixture(NamedTuple):
 @pytest.fixture
 def timed(protected: Server) -> Iterator[Fixture]:
     now = [0.0]
-    seeds = [f"127.0.0.1:{protected.port}"]
-    sessions = Sessions(seeds, {}, os.urandom, may_write=False, clock=lambda: now[0])
+    target = Target.parse(f"127.0.0.1:{protected.port}")
+    sessions = Sessions(target, os.urandom, may_write=False, clock=lambda: now[0])
     yield Fixture(sessions, now)
     sessions.stop()
 

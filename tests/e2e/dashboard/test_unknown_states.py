@@ -15,6 +15,7 @@ from pymongo.errors import OperationFailure
 from e2e.cluster.up import Cluster, signal_process
 from e2e.dashboard.dashboards import Dashboard
 from e2e.dashboard.pages import Page
+from psdb.client.target import Target
 from psdb.dashboard.sessions import LIFETIME_SECONDS, Sessions
 from psdb.dashboard.web import WebServer
 from support.servers import Server
@@ -225,8 +226,8 @@ def timed(page, tmp_path):
         with MongoClient(server.uri) as client:
             client.admin.command("createUser", "ann", pwd="secret", roles=["root"])
         clock = SimpleNamespace(now=0.0)
-        seeds = [f"127.0.0.1:{server.port}"]
-        sessions = Sessions(seeds, {}, os.urandom, may_write=False, clock=lambda: clock.now)
+        target = Target.parse(f"127.0.0.1:{server.port}")
+        sessions = Sessions(target, os.urandom, may_write=False, clock=lambda: clock.now)
         ann = MongoClient(server.uri, username="ann", password="secret")
         with ann, WebServer(("127.0.0.1", 0), sessions, []) as web:
             threading.Thread(target=web.serve_forever, daemon=True).start()
