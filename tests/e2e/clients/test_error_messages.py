@@ -96,7 +96,6 @@ def test_bad_paths_and_connection_strings(tmp_path: Path) -> None:
     assert "invalid connection string" in line
 
 
-@pytest.mark.parametrize("kind", [KeyError, ValueError])
 @pytest.mark.parametrize(
     ("words", "message"),
     [
@@ -117,6 +116,7 @@ def test_a_bad_value_is_no_unexpected_error(
     assert "unexpected" not in done.stderr
 
 
+@pytest.mark.parametrize("kind", [KeyError, ValueError])
 def test_an_unexpected_error_has_no_traceback(
     kind: type[Exception],
     monkeypatch: pytest.MonkeyPatch,
