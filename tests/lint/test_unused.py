@@ -58,6 +58,11 @@ KEPT = {
     "argtypes",
     "errcheck",
     "restype",
+    # The shell's JavaScript calls these by name.
+    "address_of",
+    "disconnect",
+    "open_cursor",
+    "run_command",
     # PyMongo's type registry does.
     "bson_type",
     "transform_bson",
