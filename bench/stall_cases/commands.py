@@ -50,7 +50,7 @@ _PRIVILEGES = [{"resource": {"db": "stalls", "collection": ""}, "actions": ["fin
 _SHAPE = {"find": "c", "filter": {"n": 1}, "$db": "stalls"}
 _EXPIRY = {"changeStreamOptions": {"preAndPostImages": {"expireAfterSeconds": "off"}}}
 _WITHOUT_ARGUMENTS = (
-    "psdbHealth "
+    "psdbBackupStatus psdbHealth "
     "buildInfo connPoolStats connectionStatus currentOp features fsync getCmdLineOpts "
     "getDefaultRWConcern getDiagnosticData hello hostInfo invalidateUserCache isMaster ismaster "
     "listCommands listDatabases lockInfo logRotate logout ping replSetGetConfig replSetGetStatus "

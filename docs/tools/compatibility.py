@@ -277,6 +277,7 @@ REMOVED: Final = {
 }
 UNLISTED: Final = {
     "commands": (
+        "psdbBackupStatus",
         "psdbBalancerStatus",
         "psdbHealth",
         "psdbRelay",

@@ -67,6 +67,7 @@ def log(journal: Journal, versions: MvccStore, commit_index: int, term: int) -> 
         "committed": Int64(commit_index),
         "term": Int64(term),
         "bytes": Int64(journal.size_bytes),
+        "sinceMillis": Int64(journal.segments[0].wall_ms),
         "uncommittedBytes": Int64(versions.tail_bytes),
     }
 

@@ -49,6 +49,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.storage_findings import of_storage
 from psdb_shardsvr.maintenance import member_findings, out_leftovers, profiler, status, ttl
 from psdb_shardsvr.maintenance.accounting import account
+from psdb_shardsvr.maintenance.backup_records import BackupRecords
 from psdb_shardsvr.maintenance.backups import Backups
 from psdb_shardsvr.maintenance.profiler import Profiler, ProfileWriter
 from psdb_shardsvr.maintenance.reaper import Reaper
@@ -155,6 +156,7 @@ class Member(Node):
         self.accounts: AccountStore = AccountStore(self.storage, self.catalog)
         self.before_new_user: Callable[[], None] = lambda: None
         self.backups = Backups()
+        self.backup_records = BackupRecords(self.settings, world.clock)
         self.newest_entry = NewestEntry()
         self.change_streams = ChangeStreams(self.storage, self.settings, world.clock)
         self.search_indexes = SearchIndexes(
@@ -596,6 +598,8 @@ class Member(Node):
         else:
             found = service.findings()
         found += [*of_server(self, host), *member_findings.of_space(world.disk, engine, host)]
+        if self.is_primary:
+            found += self.backup_records.findings(host)
         if self.is_primary and not self.is_config_server:
             found += member_findings.of_settings(
                 self.settings, self.replication, self.identity, host

@@ -28,7 +28,7 @@ _LABELED_PATHS: Final = {
 }
 """Paths whose children form one metric, and the label that distinguishes the children."""
 _LATENCIES: Final = "serverStatus.opLatencies"
-_FAILED_TASKS: Final = "serverStatus.backgroundTasks.failed"
+_NAME_LABELS: Final = {"backups": "destination", "serverStatus.backgroundTasks.failed": "task"}
 _FINDINGS: Final = "serverStatus.health.findings"
 _SPECIAL: Final = re.compile(r"[^a-zA-Z0-9]+")
 
@@ -71,9 +71,9 @@ def _samples(path: str, document: Document, labels: Labels) -> Iterator[tuple[st
 
 
 def _labels_of(path: str, item: Document) -> Labels:
-    """Return the labels of a named element of an array: a background task, or a member."""
-    if path == _FAILED_TASKS:
-        return {"task": item["name"]}
+    """Return the labels of a named element of an array, which by default is a member."""
+    if path in _NAME_LABELS:
+        return {_NAME_LABELS[path]: item["name"]}
     return {"member_idx": item["name"], "member_state": item.get("stateStr", "")}
 
 

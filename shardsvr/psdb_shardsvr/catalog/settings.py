@@ -9,6 +9,7 @@ cluster, the router writes them to the config server and to every shard.
 | `config.settings` `ReadWriteConcernDefaults` | as in MongoDB |
 | `config.clusterParameters` by parameter name | as in MongoDB |
 | `config.user_writes_critical_sections` `""` | exists while `setUserWriteBlockMode` is on |
+| `config.psdbBackups` by destination | see `backup_records`; not copied to the shards |
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ CONCERNS: Final = ("settings", "ReadWriteConcernDefaults")
 OPLOG_NOTE: Final = ("oplogNotes", "latest")
 WRITE_BLOCK: Final = ("user_writes_critical_sections", "")
 PARAMETERS: Final = "clusterParameters"
+BACKUPS: Final = "psdbBackups"
 DEFAULT_MAX_TIME: Final = (PARAMETERS, "defaultMaxTimeMS")
 CHANGE_STREAM_OPTIONS: Final = (PARAMETERS, "changeStreamOptions")
 _NONE: Final[Document] = {}
@@ -73,9 +75,9 @@ class Settings:
             self._shapes = (document, {row["queryShapeHash"]: row for row in rows})
         return self._shapes[1]
 
-    def all_parameters(self) -> dict[str, Document]:
-        """Return the cluster parameters that were set, by name."""
-        collection = self._storage.engine.collection("config", PARAMETERS)
+    def documents(self, name: str) -> dict[str, Document]:
+        """Return the settings in one collection, by their names."""
+        collection = self._storage.engine.collection("config", name)
         if collection is None:
             return {}
         found = [record.document() for record in collection.scan(None, 10_000)]

@@ -36,6 +36,7 @@ _OTHERS: Final = modules(
     "writes.bulk_write",
     "settings.cluster_parameters",
     "settings.cluster_settings",
+    "maintenance.continuous_backup",
     "diagnostics.db_hash",
     "queries.explain",
     "maintenance.fsync",

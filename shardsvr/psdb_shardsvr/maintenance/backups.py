@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 PIECE_BYTES: Final = 1024 * 1024
 """The member and a router each copy a piece several times without a pause."""
-_PIECE_ENTRIES: Final = 4096
+PIECE_ENTRIES: Final = 4096
 
 
 class Backup:
@@ -37,7 +37,7 @@ class Backup:
         if number != len(files) or offset != self._sent:
             raise MongoError(Code.BAD_VALUE, "the backup has no such piece")
         if not self._unsent and self._index < self.log_end:
-            lines = await self._journal.read(self._index, _PIECE_ENTRIES, self.log_end, PIECE_BYTES)
+            lines = await self._journal.read(self._index, PIECE_ENTRIES, self.log_end, PIECE_BYTES)
             self._index += len(lines)
             self._unsent = memoryview(b"\n".join([*lines, b""]))
         piece, self._unsent = bytes(self._unsent[:PIECE_BYTES]), self._unsent[PIECE_BYTES:]

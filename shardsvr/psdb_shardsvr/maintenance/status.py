@@ -62,11 +62,20 @@ def sections(
             "persistent": True,
             "backupCursorOpen": False,
             "durability": durability,
+            "disk": _space(engine),
             **stats,
         },
         "transactions": transactions,
         "ttl": ttl,
     }
+
+
+def _space(engine: Engine) -> Document:
+    try:
+        used, total = engine.world.disk.space(engine.dbpath)
+    except OSError:  # a finding reports the failed disk
+        return {}
+    return {"freeBytes": Int64(total - used), "totalBytes": Int64(total)}
 
 
 def _locks(lock: FsyncLock) -> Document:

@@ -72,10 +72,11 @@ def test_matrix_has_every_command(table):
         and not (command.test_only or name.startswith("_psdb"))
     }
     # Two would end the recording; test_revocation.py and test_users.py cover them. MongoDB lacks
-    # `psdbHealth` and `psdbRelay`, which test_remedies.py covers, and the
+    # `psdbHealth` and `psdbRelay` (test_remedies.py), `psdbBackupStatus`, and the
     # router's `psdbBalancerStatus` and `psdbRecoverStranded`.
     assert commands - recorded - {"psdbBalancerStatus", "psdbRecoverStranded"} == {
         "logout",
+        "psdbBackupStatus",
         "psdbHealth",
         "psdbRelay",
         "shutdown",

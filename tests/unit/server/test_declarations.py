@@ -46,7 +46,7 @@ def test_only_known_bindings_depart_from_their_declaration():
         for field in Declaration.__struct_fields__
         if getattr(row, field) != getattr(DECLARATIONS[name], field)
     }
-    backup = {"_psdbBackupBegin", "_psdbBackupEnd", "_psdbBackupRead"}
+    backup = {"_psdbBackupBegin", "_psdbBackupEnd", "_psdbBackupLog", "_psdbBackupRead"}
     assert departing == {*backup, "applyOps", "compact", "replSetGetStatus"}
 
 

@@ -35,7 +35,7 @@ _ATTEMPTS: Final = 5
 _RELEASE_SECONDS: Final = 2.0
 
 
-async def run_on_member(request: Request[Router]) -> Reply:
+async def _on_member(request: Request[Router]) -> Document:
     """Run a backup command on the config server or shard that `member` names."""
     command = command_of(request)
     channel = await _member(request, command.pop("member"))
@@ -114,6 +114,31 @@ async def _release(servers: dict[str, Shard], pinned: dict[str, Document]) -> No
     )
 
 
+async def read_log(request: Request[Router]) -> Reply:
+    reply = await _on_member(request)
+    if reply.pop("hasPassword", False) and not request.node.enforces_auth:
+        return {"gap": exposed_password().message}
+    return reply
+
+
+async def report(request: Request[Router]) -> Reply:
+    """Pass the report of a continuous backup on, and add the members whose logs it must follow."""
+    routing = request.node.routing
+    rows = await routing.shard_rows(needs_primary=True)
+    external = [row["_id"] for row in rows if "engine" in row]
+    reply = await routing.config.from_primary("admin", command_of(request) | {"external": external})
+    return {
+        "backups": reply["backups"],
+        "members": sorted({CONFIG_SHARD, *(row["_id"] for row in rows)}.difference(external)),
+        "secured": reply["secured"] or request.node.enforces_auth,
+    }
+
+
+async def status(request: Request[Router]) -> Reply:
+    reply = await request.node.routing.config.from_primary("admin", command_of(request))
+    return {"backups": reply["backups"]}
+
+
 def _with_member(name: str, run: Handler, *, required: bool) -> Command:
     """Bind a member's command, with the field that selects the member and is not passed on."""
     command = bind(name, run)
@@ -122,6 +147,9 @@ def _with_member(name: str, run: Handler, *, required: bool) -> Command:
 
 COMMANDS = (
     _with_member("_psdbBackupBegin", begin, required=False),
-    _with_member("_psdbBackupEnd", run_on_member, required=True),
-    _with_member("_psdbBackupRead", run_on_member, required=True),
+    _with_member("_psdbBackupEnd", _on_member, required=True),
+    _with_member("_psdbBackupLog", read_log, required=True),
+    _with_member("_psdbBackupRead", _on_member, required=True),
+    bind("_psdbBackupReport", report),
+    bind("psdbBackupStatus", status),
 )

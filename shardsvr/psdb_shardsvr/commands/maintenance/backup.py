@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from bson.binary import Binary
 from bson.int64 import Int64
+from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_server.auth.client_login import LOGINS, exposed_password
@@ -47,6 +48,7 @@ async def begin(request: Request[Member]) -> Reply:
         "secured": member.enforces_auth or secured_mark.exists(member.world.disk, engine.dbpath),
         "hasPassword": has_password,
         "logEnd": Int64(engine.commit_index),
+        "committedAt": Timestamp(*divmod(engine.versions.committed_at, 1 << 32)),
         "entryFormat": engine.raft_log.log_format(),
     }
 

@@ -131,7 +131,7 @@ def _requested_names(target: Any) -> list[str]:
 async def get_cluster_parameter(request: Request[Member]) -> Reply:
     """Return one parameter, several, or all of them (`"*"`)."""
     names = _requested_names(request.target)
-    stored = request.node.settings.all_parameters()
+    stored = request.node.settings.documents(PARAMETERS)
     return {
         "clusterParameters": [
             stored.get(name)
