@@ -205,7 +205,7 @@ LOCK = $(BIN)/uv pip compile --quiet --universal --python-version 3.14 --generat
   --custom-compile-command "make lock" $(ARGS)
 lock:
 	$(LOCK) pyproject.toml --extra dev --output-file requirements.lock
-	$(LOCK) pyproject.toml --constraint requirements-image.in --output-file requirements-image.lock
+	$(LOCK) pyproject.toml --extra s3 -c requirements-image.in --output-file requirements-image.lock
 	echo pyarrow | $(LOCK) - --output-file requirements-parquet.lock
 	$(LOCK) --group dataframes --constraint requirements.lock --output-file requirements-dataframes.lock
 

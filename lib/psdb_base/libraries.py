@@ -9,9 +9,9 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Final
 
 __all__ = [
-    "bson", "cramjam", "difflib", "google_crc32c", "metadata", "msvcrt", "psutil", "pymongo",
-    "python_calamine", "regex", "resource", "saslprep", "setproctitle", "termios", "tqdm",
-    "uri_parser", "x509", "xlrd", "xlsxwriter", "yaml", "zstandard",
+    "bson", "cramjam", "difflib", "google_crc32c", "metadata", "msvcrt", "obstore", "psutil",
+    "pymongo", "python_calamine", "regex", "resource", "saslprep", "setproctitle", "termios",
+    "tqdm", "uri_parser", "x509", "xlrd", "xlsxwriter", "yaml", "zstandard",
 ]  # fmt: skip
 _PACKAGES: Final = {
     "metadata": "importlib.",
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     import bson
     import cramjam
     import google_crc32c
+    import obstore
     import psutil
     import pymongo
     import python_calamine

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import ssl
 import warnings
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from psdb.terminal.errors import UsageError
@@ -15,7 +15,7 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import join_address, split_address
 
 if TYPE_CHECKING:
-    from pymongo import MongoClient
+    from pymongo import AsyncMongoClient, MongoClient
 
 DEFAULT_ADDRESS: Final = "127.0.0.1:27017"
 EXTERNAL_MECHANISMS: Final = ("GSSAPI", "MONGODB-AWS", "MONGODB-OIDC", "MONGODB-X509")
@@ -89,10 +89,16 @@ class Target(NamedTuple):
 
     def client(self, select_ms: int = 10_000, **settings: Any) -> MongoClient[Document]:
         """Return a client, which first connects on use. The URI can override `select_ms`."""
+        return self._open(libraries.pymongo.MongoClient, select_ms, settings)
+
+    def async_client(self, select_ms: int = 10_000) -> AsyncMongoClient[Document]:
+        return self._open(libraries.pymongo.AsyncMongoClient, select_ms, {})
+
+    def _open[T](self, make: Callable[..., T], select_ms: int, settings: Document) -> T:
         if "serverselectiontimeoutms" not in self.options:
             settings["serverSelectionTimeoutMS"] = select_ms
         try:
-            return libraries.pymongo.MongoClient(self.uri, **settings | dict(self.login))
+            return make(self.uri, **settings | dict(self.login))
         except (libraries.pymongo.errors.ConfigurationError, TypeError, ValueError) as error:
             raise UsageError(f"invalid connection settings: {error}") from error
 

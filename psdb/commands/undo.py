@@ -11,6 +11,7 @@ from typing import Final
 from psdb.client import target_flags
 from psdb.commands.common.journals import declare_filters
 from psdb.recovery import journal_listing
+from psdb.recovery.archived import HISTORY_HELP
 from psdb.recovery.journal_listing import Filter, Survey, latest_logs
 from psdb.recovery.journals import Source, sources_in
 from psdb.recovery.times import parse_limit
@@ -25,7 +26,16 @@ from psdb.terminal.progress import Progress
 _LISTED: Final = 20
 _LISTING_FLAGS: Final = ("last", "minDocuments")
 _FILTER_FLAGS: Final = ("namespace", "operation")
-_UNDO_FLAGS: Final = ("backup", "host", "ignoreField", "out", "server_port", "uri", "yes")
+_UNDO_FLAGS: Final = (
+    "backup",
+    "history",
+    "host",
+    "ignoreField",
+    "out",
+    "server_port",
+    "uri",
+    "yes",
+)
 
 
 def declare(flags: Flags) -> None:
@@ -49,8 +59,9 @@ def declare(flags: Flags) -> None:
     text = "leave this field as it is, so that later writes to it are no conflict"
     add("--ignoreField PATH", text, repeats=True)
     add("-y --yes", "do not ask for confirmation", default=None)
-    text = "a backup from before the operation, for documents that are older than the journal"
-    add("--backup DIR", text)
+    text = "a backup from before the operation, or the destination of a continuous one, for "
+    add("--backup DEST", f"{text}documents that are older than the journal")
+    add("--history NAME", HISTORY_HELP)
     text = "directory for the earlier versions of the documents that cannot return (default: the "
     add("--out DIR", f"{text}current directory)")
     target_flags.declare(flags)

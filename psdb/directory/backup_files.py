@@ -59,11 +59,15 @@ class Index(Struct, rename="camel", omit_defaults=True):
     time: str = ""
 
 
+def new_index(log_ends: dict[str, int], time: str = "") -> Index:
+    return Index("backup", FORMAT, list(log_ends) != [SINGLE], list(log_ends), log_ends, time)
+
+
 async def write_index(
     disk: Disk, directory: str, log_ends: dict[str, int], time: str = ""
 ) -> Index:
     """Verify the members' files, and then declare the backup complete."""
-    index = Index("backup", FORMAT, list(log_ends) != [SINGLE], list(log_ends), log_ends, time)
+    index = new_index(log_ends, time)
     for name in index.members:
         await inspect_member(disk, directory, index, name)
     replace_file(disk, f"{directory}/{BACKUP_INDEX}", msgspec.json.encode(index) + b"\n")
@@ -207,12 +211,16 @@ _SYSTEM_ENTRIES: Final = frozenset(
 """What file systems, file servers and file managers add to a directory."""
 
 
-def create_empty(directory: Path) -> None:
-    """Create a directory, unless it exists and is empty."""
+def require_empty(directory: Path) -> None:
     used = [name for name in DISK.list(str(directory)) if name not in _SYSTEM_ENTRIES]
     if used or directory.is_file():
         holding = f": it holds {used[0]}" if used else ""
         raise DirectoryError(f"{directory} is not an empty directory{holding}")
+
+
+def create_empty(directory: Path) -> None:
+    """Create a directory, unless it exists and is empty."""
+    require_empty(directory)
     with suppress(FileNotFoundError):
         directory.stat()  # reports a parent that is not a directory
     make_durable_dirs(RealDisk(), str(directory))

@@ -7,12 +7,14 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
+from psdb_server.diagnostics import findings
 from psdb_server.diagnostics.prometheus import exposition
 from psdb_server.node import Node
 from psdb_wire.channel import LocalChannel
 
 _HEAD_BYTES_MAX: Final = 16 * 1024
 _REQUEST_SECONDS: Final = 10.0
+_CLUSTER_SECONDS: Final = 5.0
 
 
 async def listen(node: Node, addresses: list[str], port: int) -> asyncio.Server:
@@ -42,7 +44,30 @@ async def _reply(channel: LocalChannel, head: bytes) -> bytes:
         data = (await channel.command("admin", {"getDiagnosticData": 1}))["data"]
     except MongoError as error:
         return _response("503 Service Unavailable", f"{error.message}\n")
+    await asyncio.gather(_add_backups(channel, data), _add_cluster_findings(channel, data))
     return _response("200 OK", exposition(data, labels_of(data)), head=method == b"HEAD")
+
+
+async def _ask(channel: LocalChannel, command: str) -> Document:
+    """Return {} if the other servers do not answer, so that this one still has its metrics."""
+    try:
+        return await channel.command("admin", {command: 1}, timeout_seconds=_CLUSTER_SECONDS)
+    except MongoError:
+        return {}
+
+
+async def _add_backups(channel: LocalChannel, data: Document) -> None:
+    rows = (await _ask(channel, "psdbBackupStatus")).get("backups", ())
+    data["backups"] = [{"name": row["name"], "lagSeconds": row["lagSeconds"]} for row in rows]
+
+
+async def _add_cluster_findings(channel: LocalChannel, data: Document) -> None:
+    """Give a router the findings of all its sets, as in `psdb status`."""
+    status = data["serverStatus"]
+    if status["process"] == "mongos" and (reply := await _ask(channel, "psdbHealth")):
+        status["health"] = findings.summary(
+            findings.parse(status["health"]) + findings.parse(reply)
+        )
 
 
 def labels_of(data: Document) -> dict[str, str]:

@@ -18,10 +18,19 @@ from msgspec.structs import replace
 
 from psdb.directory import data_directory, roster, secured_directory, server_file
 from psdb.directory.key_file import KeyFileError, read_keys
-from psdb.launch import access_warning, activity, cache_size, first_user, metrics, recovery_bar
+from psdb.launch import (
+    access_warning,
+    activity,
+    backup_task,
+    cache_size,
+    first_user,
+    metrics,
+    recovery_bar,
+)
 from psdb.launch import dashboard_process as dashboard
 from psdb.launch.build_info import build_info
 from psdb.launch.ports import listen_addresses
+from psdb.terminal.errors import UsageError
 from psdb.terminal.exit_codes import (
     EXIT_BAD_OPTIONS,
     EXIT_CANNOT_LISTEN,
@@ -274,10 +283,19 @@ async def _serve(
         trimming = BackgroundTasks(world).supervise("MemoryTrimmer", lambda: _trim_memory(world))
         registries = [node.operations for node in servers.nodes]
         with logging_stalls(world, registries, front.parameters["stallLogMillis"]):
-            await host(front, port, stopped)
+            code = await _exit_code(host(front, port, stopped))
         trimming.cancel()
         with _reporting(options, log, "stopping", world.disk):
-            return await _stop(servers, log.bind(ctx="main"))
+            return await _stop(servers, log.bind(ctx="main")) or code
+
+
+async def _exit_code(hosting: Awaitable[None]) -> int:
+    try:
+        await hosting
+    except UsageError as error:
+        print_error(str(error))
+        return error.exit_code
+    return 0
 
 
 async def _reaches_catalog(router: Any, stopped: asyncio.Event, log: Logger) -> bool:
@@ -331,14 +349,15 @@ async def _host(
     port: int,
     stopped: asyncio.Event,
 ) -> None:
-    if options.command == "up" and stdout is not None:
-        tls = front.world.tls
-        suffix = "" if tls is None or tls.accepts_plaintext else "/?tls=true"
-        stdout.write(f"PSDB is ready: mongodb://127.0.0.1:{port}{suffix}")
-        if options.fork:
-            stdout.flush()
-    on_ready()
-    await dashboard.serve_until(stopped, options, f"127.0.0.1:{port}")
+    async with backup_task.running(options, lambda: LocalChannel(front.handle, lambda: 0)):
+        if options.command == "up" and stdout is not None:
+            tls = front.world.tls
+            suffix = "" if tls is None or tls.accepts_plaintext else "/?tls=true"
+            stdout.write(f"PSDB is ready: mongodb://127.0.0.1:{port}{suffix}")
+            if options.fork:
+                stdout.flush()
+        on_ready()
+        await dashboard.serve_until(stopped, options, f"127.0.0.1:{port}")
 
 
 def _remove_seed_marker(options: argparse.Namespace, disk: Disk) -> None:

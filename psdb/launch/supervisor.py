@@ -14,7 +14,7 @@ import socket
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
@@ -22,7 +22,15 @@ from psdb.directory import cluster_file, data_directory, disk_room, roster, secu
 from psdb.directory.key_file import read_keys, restrict_key
 from psdb.directory.layout import HOST, Layout, Process, check_includes, next_port
 from psdb.directory.shape import Shape
-from psdb.launch import access_warning, first_user, growth, orphans, recovery_bar, scaling
+from psdb.launch import (
+    access_warning,
+    backup_task,
+    first_user,
+    growth,
+    orphans,
+    recovery_bar,
+    scaling,
+)
 from psdb.launch import dashboard_process as dashboard
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
@@ -46,7 +54,11 @@ from psdb_wire.handshake import member_handshake
 from psdb_world.files import ownership
 from psdb_world.network.tls import Tls, TlsError
 from psdb_world.platforms import system
+from psdb_world.ports import World
 from psdb_world.real import RealDisk, real_world
+
+if TYPE_CHECKING:
+    from psdb_server.peers.shards import Shard
 
 READY_SECONDS_MAX: Final = 60.0
 STOP_SECONDS_MAX: Final = 20.0
@@ -245,18 +257,20 @@ class _Supervisor:
             await asyncio.sleep(INTERVAL_SECONDS)
             self._patience.has_run_out()
 
+    def _world(self) -> World:
+        key_file = self._options.keyFile
+        tls = None if self._options.tls is None else Tls(self._options.tls)
+        return replace(real_world(tls=tls), cluster_keys=read_keys(key_file) if key_file else ())
+
     def _bootstrap(self) -> ClusterBootstrap:
         """Create the bootstrap, which authenticates as a cluster member if there is a key."""
-        key_file = self._options.keyFile
-        keys = read_keys(key_file) if key_file else ()
-        tls = None if self._options.tls is None else Tls(self._options.tls)
-        world = replace(real_world(tls=tls), cluster_keys=keys)
+        world = self._world()
         return ClusterBootstrap(
             world.network,
             self._layout,
             READY_SECONDS_MAX,
             lambda: self._start("router"),
-            greeting=member_handshake(world) if keys else AS_CLIENT,
+            greeting=member_handshake(world) if world.cluster_keys else AS_CLIENT,
             user=self._options.first_user,
             is_progressing=lambda: not self._patience.has_run_out(),
         )
@@ -289,6 +303,26 @@ class _Supervisor:
         self._ready = True
         keeping = roster.keeping(self._layout.dbpath, self._member_names)
         self._until_stopped.enter_context(keeping)
+        try:
+            async with backup_task.running(self._options, self._connect):
+                await self._announce(bootstrap)
+                dbpath = self._layout.dbpath
+                answering = asyncio.create_task(scaling.answer_requests(dbpath, self._grow))
+                await dashboard.serve_until(self._stopping, self._options, self._layout.uri)
+                answering.cancel()
+        except UsageError as error:
+            print_error(str(error))
+            self._code = error.exit_code
+
+    def _connect(self) -> Shard:
+        """Open a channel to the first router, or to the primary of the replica set."""
+        from psdb_server.peers.shards import connect_over_network  # noqa: PLC0415 -- a slow import
+
+        routers = self._layout.of_role("router")
+        host = routers[0].address if routers else self._layout.set_address(self._options.replset)
+        return connect_over_network(self._world(), host)
+
+    async def _announce(self, bootstrap: ClusterBootstrap) -> None:
         tls = self._options.tls
         secure = tls is not None and tls.mode == "requireTLS"
         uri = self._layout.uri
@@ -310,9 +344,6 @@ class _Supervisor:
         self._on_ready()
         if self._options.fork:
             _redirect_messages(self._layout.dbpath / _LOG_NAME)
-        answering = asyncio.create_task(scaling.answer_requests(self._layout.dbpath, self._grow))
-        await dashboard.serve_until(self._stopping, self._options, self._layout.uri)
-        answering.cancel()
 
     async def _grow(self, shards: int) -> list[str]:
         """Add shards until there are `shards`, and return the report of `psdb scale`.

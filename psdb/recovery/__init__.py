@@ -5,6 +5,6 @@ from typing import TYPE_CHECKING
 from psdb_base.gateways import submodule_loader
 
 if TYPE_CHECKING:
-    from psdb.recovery import backup, repair  # noqa: F401
+    from psdb.recovery import archived, backup, repair  # noqa: F401
 else:
     __getattr__ = submodule_loader(__name__)

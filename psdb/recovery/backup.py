@@ -9,15 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from typing import Final
 
+from psdb.archive.pinned import Pieces, Pinned, RunCommand
 from psdb.client.target import Target
 from psdb.directory import backup_files, data_directory, secured_directory
-from psdb.directory.backup_files import SINGLE, Index
-from psdb.directory.data_directory import DISK, DirectoryError
+from psdb.directory.backup_files import Index
+from psdb.directory.data_directory import DISK
 from psdb.directory.members import stopped_members
 from psdb.embedded import lease
 from psdb.embedded.directory import EXISTING, READ_ONLY, TOOL
@@ -30,14 +29,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_store.files import manifest as manifests
 from psdb_store.files import secured_mark
 from psdb_store.files.durable import write_file
-from psdb_store.files.snapshot import WITH_LOG
-from psdb_world.hybrid_clock import timestamp_to_int
 from psdb_world.ports import World
 from psdb_world.real import real_world
-
-type RunCommand = Callable[[Document], Awaitable[Document]]
-"""Runs a command on the database `admin` of the server or router that is backed up."""
-_RELEASE_SECONDS: Final = 5.0
 
 
 def backup(directory: str, source: Target, *, skips_external: bool = False) -> int:
@@ -114,94 +107,25 @@ async def download(
 
     The backup is marked as secured if one of the servers is, unless `is_secured` decides that.
     """
-    is_router = (await run({"hello": 1})).get("msg") == "isdbgrid"
-    begun = await run({"_psdbBackupBegin": WITH_LOG})
-    pinned: dict[str, Document] = begun["members"] if is_router else {SINGLE: begun}
-    size = sum(file["bytes"] for member in pinned.values() for file in member["files"])
-    with Progress("psdb backup", size) as progress:
-        copies = [
-            _MemberCopy(world, run, {"member": name} if is_router else {}, member, progress)
-            for name, member in pinned.items()
-        ]
-        # All at once, because the pin of a member that waited for its turn would expire.
-        tasks = [
-            asyncio.ensure_future(copy.write(target, name))
-            for name, copy in zip(pinned, copies, strict=True)
-        ]
-        try:
-            log_ends = dict(zip(pinned, await asyncio.gather(*tasks), strict=True))
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-    if is_secured is None:
-        is_secured = any(reply["secured"] for reply in (begun, *pinned.values()))
-    if is_secured:
-        secured_mark.write(world.disk, target)
-    # Like `--until`, the time of a backup is the first that it does not include.
-    time = cluster_text(timestamp_to_int(begun["time"]) + 1) if "time" in begun else ""
-    return await backup_files.write_index(world.disk, target, log_ends, time)
+    pinned = await Pinned.begin(run)
 
-
-class _MemberCopy:
-    """The download of one member's pinned files and log.
-
-    Args:
-        address: The fields by which a router finds the member.
-        pinned: The member's reply to `_psdbBackupBegin`.
-    """
-
-    def __init__(
-        self, world: World, run: RunCommand, address: Document, pinned: Document, progress: Progress
-    ) -> None:
-        self._world = world
-        self._run = run
-        self._address = address
-        self._pinned = pinned
-        self._progress = progress
-
-    async def write(self, backup_directory: str, name: str) -> int:
-        """Write the copy, release the pin, and return the index at which the log ends."""
-        try:
-            if not backup_files.is_member_name(name):
-                raise DirectoryError(f"the name of the shard {name!r} cannot name a directory")
-            return await self._write(f"{backup_directory}/{name}")
-        finally:
-            release = self._run({"_psdbBackupEnd": self._pinned["backup"], **self._address})
-            with suppress(Exception):  # the pin then expires
-                await asyncio.wait_for(release, _RELEASE_SECONDS)
-
-    async def _write(self, target: str) -> int:
-        disk, pinned = self._world.disk, self._pinned
-        if "secured" not in pinned:
-            raise DirectoryError("the server is too old; use the psdb backup of its own version")
-        for number, file in enumerate(pinned["files"]):
-            if not manifests.is_data_path(file["path"]):
-                raise DirectoryError(f"the server sent a path outside the backup: {file['path']}")
-            write_file(disk, f"{target}/{file['path']}", ())
-            await self._append(f"{target}/{file['path']}", number)
-        write_file(disk, f"{target}/{manifests.NAME}", [bytes(pinned["manifest"]) + b"\n"])
-        manifest = manifests.read_manifest(disk, target)
-        segment = backup_files.write_journal(
-            self._world, target, manifest, pinned["entryFormat"], ()
-        )
-        await self._append(segment, len(pinned["files"]))
-        return int(pinned["logEnd"])
-
-    async def _append(self, path: str, number: int) -> None:
-        file = self._world.disk.open(path)
-        try:
-            async for block in self._blocks(number):
+    async def write(pieces: Pieces) -> None:
+        """Write the files of one member, which arrive one after another."""
+        with ExitStack() as current:
+            name = ""
+            async for path, block in pieces:
+                if path != name:
+                    current.close()
+                    write_file(world.disk, f"{target}/{(name := path)}", ())
+                    file = current.enter_context(closing(world.disk.open(f"{target}/{path}")))
+                    current.callback(file.fdatasync)
                 file.write(block)
-                if number < len(self._pinned["files"]):  # the size of the log is not known
-                    self._progress.add(len(block))
-            file.fdatasync()
-        finally:
-            file.close()
+                if manifests.is_data_path(path.partition("/")[2]):  # the log's size is not known
+                    progress.add(len(block))
 
-    async def _blocks(self, number: int) -> AsyncIterator[bytes]:
-        command = {"_psdbBackupRead": self._pinned["backup"], "file": number, **self._address}
-        offset = 0
-        while block := (await self._run({**command, "offset": offset}))["data"]:
-            offset += len(block)
-            yield block
+    with Progress("psdb backup", pinned.size) as progress:
+        await pinned.copy(write, world.clock.now_ms())
+    if pinned.is_secured if is_secured is None else is_secured:
+        secured_mark.write(world.disk, target)
+    time = cluster_text(pinned.time) if "time" in pinned.reply else ""
+    return await backup_files.write_index(world.disk, target, pinned.log_ends, time)

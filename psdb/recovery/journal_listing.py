@@ -274,14 +274,18 @@ class MemberLog:
 
 
 def latest_logs(sources: Iterable[Source], survey: Survey | None = None) -> list[MemberLog]:
-    """Return one log of each replica set: the most recent, which has no rolled-back entries."""
+    """Return one log of each replica set: the most recent, which has no rolled-back entries.
+
+    A stored log only supplies the entries that a member has trimmed.
+    """
     sets: dict[str | Source, list[MemberLog]] = {}
+    stored: list[MemberLog] = []
     starts = {source: source.start or START for source in oldest_first(sources)}
     survey = survey or Survey()
     survey = replace(survey, positions=[*starts.values(), *survey.positions])
     for source, start in starts.items():
-        logs = sets.setdefault(source.set_name or source, [])
-        earlier = next((log for log in logs if start in log.reached), None)
+        logs = stored if source.is_stored else sets.setdefault(source.set_name or source, [])
+        earlier = next((log for log in (*stored, *logs) if start in log.reached), None)
         logs.append(MemberLog(source, earlier, survey))
     return [
         max(logs, key=lambda log: (not log.gap, log.end.term, log.end.index, log.size))

@@ -39,12 +39,14 @@ class Source(Struct, frozen=True):
     Attributes:
         is_running: A server has it open, so its log may grow.
         shares_clock: It belongs to a single-process cluster.
+        is_stored: It is the log in a continuous backup, which has all committed entries.
     """
 
     disk: Disk
     path: str
     is_running: bool = False
     shares_clock: bool = False
+    is_stored: bool = False
 
     @property
     def set_name(self) -> str | None:
@@ -261,6 +263,8 @@ class SetLog:
     @property
     def is_complete(self) -> bool:
         """Whether `latest` has every committed entry."""
+        if self._whole and any(source.is_stored for source in self.sources):
+            return True
         line = next(reversed(self.latest.memberships), None)
         config = self._config if line is None else membership_in(line)[1]
         if config is None or len(config["members"]) == 1:

@@ -12,6 +12,7 @@ marked directory, and another restore may replace its content.
 from __future__ import annotations
 
 import asyncio
+import shlex
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -19,6 +20,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from psdb.archive.history import History
 from psdb.directory import backup_files, secured_directory
 from psdb.directory.data_directory import CONFIG, DISK, DirectoryError
 from psdb.directory.key_file import write_key
@@ -26,7 +28,8 @@ from psdb.directory.members import has_member_names, latest_members
 from psdb.directory.new_cluster import NewCluster, Placement
 from psdb.directory.new_config import seed_of
 from psdb.directory.shape import Shape
-from psdb.recovery import replay, restore_origin, restored_layout, start_commands
+from psdb.directory.stored_addresses import rewrite
+from psdb.recovery import archived, replay, restore_origin, restored_layout, start_commands
 from psdb.recovery.journals import Entries, Source, sources_in
 from psdb.recovery.start_commands import RestoredMember
 from psdb.recovery.times import Limit
@@ -34,6 +37,7 @@ from psdb.terminal.errors import CommandError
 from psdb.terminal.messages import print_line
 from psdb.terminal.progress import Progress
 from psdb_base.documents import order
+from psdb_shardsvr.catalog.settings import BACKUPS
 from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_store.engine import Engine
 from psdb_store.files import manifest as manifests
@@ -70,14 +74,35 @@ def restore(
     inputs = [*([] if directory is None else [directory]), *replay_from]
     if not inputs:
         raise CommandError("name a BACKUP, or with --replayFrom a data directory, or both")
-    for other in inputs:
-        if Path(other).resolve().is_relative_to(target.resolve()):
-            raise DirectoryError(f"{other} is inside {target}; restore into another directory")
+    _check_outside(inputs, target)
     work = Restore(world, DISK, directory, print_line)
     with sources_in(replay_from) as sources:
         asyncio.run(work.prepare(sources, until))
         work.place(placement)
         return _write(world, work, target, placement, inputs)
+
+
+def restore_history(
+    history: History, dbpath: str, until: Limit | None, placement: Placement
+) -> int:
+    """Restore a continuous backup, up to a time or to its end."""
+    target, world = Path(dbpath).absolute(), real_world()
+    _check_outside([history.store.name], target)
+    if not (target / RESTORING).exists():
+        backup_files.require_empty(target)  # before the download
+    with archived.fetched(history, _TITLE, until, until) as (backup, sources):
+        work = Restore(world, DISK, backup, print_line)
+        asyncio.run(work.prepare(sources, until))
+        work.place(placement)
+        code = _write(world, work, target, placement, [backup])
+    print_line(f"to back the copy up too, add --backupTo {shlex.quote(history.store.name)}")
+    return code
+
+
+def _check_outside(inputs: list[str], target: Path) -> None:
+    for other in inputs:
+        if Path(other).resolve().is_relative_to(target.resolve()):
+            raise DirectoryError(f"{other} is inside {target}; restore into another directory")
 
 
 def _write(
@@ -236,6 +261,7 @@ class Restore:
             options = StoreOptions(background=False, leaves_set=True, on_loading=progress.update)
             engine = await Engine.open(self._world, dbpath, options=options)
         try:
+            rewrite(engine, "config", BACKUPS, lambda _: None)  # a copy has its own histories
             if self._is_sharded:
                 await self._cluster.rewrite(name, engine)
             elif _is_part_of_cluster(engine):

@@ -40,6 +40,9 @@ def render(status: Document) -> str:
         lines += ["", *_chunk_lines(status)]
     if "balancer" in status:
         lines += ["", *_balancer_lines(status["balancer"])]
+    for row in status.get("backups", ()):
+        lines += ["", f"backup to {row['name']}  lag {format_duration(row['lagSeconds'])}"]
+        lines += [f"  WARNING: {row['problem']}"] * bool(row["problem"])
     if status.get("checked"):
         lines += ["", _verdict(status)]
     return "\n".join(lines)

@@ -78,6 +78,7 @@ class StatusReport:
             "sets": [],
             "unprotected": [],
             "failedTasks": [],
+            "backups": [],
         }
 
     async def collect(self, set_name: str) -> Document:
@@ -134,6 +135,7 @@ class StatusReport:
         answer = await self._greet(address)
         if answer.failure is not None:
             return answer
+        self._details.append(asyncio.create_task(self._add_backups(address)))
         if topology.is_router(answer.hello) and address in self._seeds and not self._router:
             self._router = address
             self._details.append(asyncio.create_task(self._add_cluster(address)))
@@ -146,6 +148,11 @@ class StatusReport:
             self._status["failedTasks"] += [f"{address}: {text}" for text in tasks]
             if await self._servers.has_unenforced_users(address):
                 self._status["unprotected"] = sorted([*self._status["unprotected"], address])
+
+    async def _add_backups(self, address: str) -> None:
+        with suppress(PyMongoError):  # the user lacks a privilege, or there is no primary
+            reply = await self._servers.run(address, {"psdbBackupStatus": 1})
+            self._status["backups"] = reply["backups"] or self._status["backups"]
 
     async def _add_cluster(self, router: str) -> None:
         client, status = self._servers.client(router), self._status

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import codecs
+import re
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -70,6 +71,14 @@ def seconds(text: str) -> float:
 
 def hours(text: str) -> float:
     return _number(text, 0, 1e9)
+
+
+def duration(text: str) -> int:
+    """Return the seconds of a whole number with a unit."""
+    units = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
+    if not re.fullmatch("[1-9][0-9]{0,5}[smhd]", text):
+        raise argparse.ArgumentTypeError(f"expected a time such as 30m, 12h or 7d, not '{text}'")
+    return int(text[:-1]) * units[text[-1]]
 
 
 def encoding(name: str) -> str:

@@ -42,6 +42,12 @@ def python_packages(requirement):
     return installed(requirement, lambda directory: [*pip, "--target", directory])
 
 
+def conda_programs(name, package):
+    """Return the directory with the programs of a package from conda-forge."""
+    create = [require("micromamba"), "create", "--yes", "--quiet", "--channel=conda-forge"]
+    return installed(name, lambda path: [*create, f"--prefix={path}/env", package]) / "env/bin"
+
+
 def use_mongosh(monkeypatch):
     """Put the `mongosh` of `make tools` on PATH, or skip the test."""
     monkeypatch.setenv("PATH", str(ROOT / "node_modules" / ".bin"), prepend=":")

@@ -22,10 +22,14 @@ async def set_all(client, value, query=None):
 
 
 async def restored_items(trial, stored, until=None, nodes=None):
+    sources = () if until is None and nodes is None else sources_of(nodes or trial.nodes)
+    return await items_of(trial, stored, sources, until)
+
+
+async def items_of(trial, stored, sources, until):
     """Restore and start a copy, and return the value `n` of its items by their key."""
     trial.clients += 1
     copy = RestoredCluster(trial, f"copy{trial.clients}")
-    sources = () if until is None and nodes is None else sources_of(nodes or trial.nodes)
     await copy.restore(stored, sources, until)
     client = await copy.start()
     await copy.recover()

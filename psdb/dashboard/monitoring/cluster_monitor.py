@@ -78,6 +78,7 @@ class ClusterMonitor:
         self._balance = Reading[Document | None](None)
         self._balance_read_at = 0.0
         self._health = Reading[Document]({})
+        self._backups = Reading[list[Document]]([])
         self._is_loading = True
         self._expected: dict[str, float] = {}
         self._points: deque[Document] = deque(maxlen=POINTS_KEPT)
@@ -89,6 +90,7 @@ class ClusterMonitor:
         threading.Thread(target=self._read_catalog, name="catalog", daemon=True).start()
         threading.Thread(target=self._read_balance, name="balance", daemon=True).start()
         threading.Thread(target=self._read_health, name="health", daemon=True).start()
+        threading.Thread(target=self._read_backups, name="backups", daemon=True).start()
         threading.Thread(target=self._run, name="ticks", daemon=True).start()
 
     def _start_monitor(self, address: str) -> ServerMonitor:
@@ -280,6 +282,7 @@ class ClusterMonitor:
             "shards": [row["name"] for row in self._catalog.shards],
             "zones": self._catalog.zones,
             "balance": self._balance_state(),
+            "backups": self._backups.value,
             "gaps": self._gaps(sets),
             "unprotected": [server.address for server in servers if server.unprotected],
             "events": events[:EVENTS_KEPT],
@@ -424,6 +427,14 @@ class ClusterMonitor:
         for _ in self._while_viewed(self._health):
             self._health.refresh(read)
             self._stopping.wait(_HEALTH_SECONDS - _CHECK_SECONDS)
+
+    def _read_backups(self) -> None:
+        read = partial(self.polling_client.admin.command, "psdbBackupStatus")
+        while not self._stopping.wait(_HEALTH_SECONDS):
+            if self._has_viewer():
+                self._backups.refresh(lambda: read()["backups"])
+            else:
+                self._backups.discard()
 
     def _read_balance(self) -> None:
         pace, changes = Pace(), 0

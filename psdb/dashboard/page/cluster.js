@@ -32,6 +32,7 @@ export class ClusterView {
     this.findings = h("section", {class: "card", "aria-label": "Problems"});
     this.chunks = h("section", {class: "card", "aria-label": "Chunks"});
     this.balancer = h("section", {class: "card", "aria-label": "Balancer"});
+    this.backups = h("section", {class: "card", "aria-label": "Backup"});
     this.operations = new RunningOperations();
     this.slow = h("section", {class: "card", "aria-label": "Slow operations"});
     this.events = h("section", {class: "card", "aria-label": "Events"});
@@ -49,7 +50,7 @@ export class ClusterView {
     if (!this.node.isConnected) return;
     if (!this.sets.isConnected) {
       replace(this.node, this.findings, h("div", {class: "pair"}, this.load.node, this.latency.node),
-        this.sets, this.chunks, this.balancer, this.events, this.operations.node, this.slow);
+        this.sets, this.backups, this.chunks, this.balancer, this.events, this.operations.node, this.slow);
     }
     const {gaps} = state;
     this.load.draw(this.points, gaps.load);
@@ -57,6 +58,8 @@ export class ClusterView {
     this.findings.hidden = !state.findings.length && gaps.findings.every((gap) => gap === PENDING);
     this.drawIfChanged(this.findings, findings, state.findings, gaps.findings);
     this.drawSets(state);
+    this.backups.hidden = !state.backups.length;
+    this.drawIfChanged(this.backups, backups, state.backups);
     this.drawChunks(state);
     const {enabled = null, pending = [], problems = []} = state.balance || {};
     this.balancer.hidden = state.shards.length < 2 && !pending.length && !problems.length && gaps.balancer.every((gap) => gap === PENDING);
@@ -77,7 +80,7 @@ export class ClusterView {
     const unaffected = ["servers", ...(state.routers.length ? [] : ["balancer", "chunks"])];
     const unknown = ({address}) => ({address, role: "UNKNOWN"});
     this.update({
-      ...state, points: [UNKNOWN_POINT], findings: [], operations: [], operationCount: 0, balance: null, routers: state.routers.map(unknown),
+      ...state, points: [UNKNOWN_POINT], findings: [], backups: [], operations: [], operationCount: 0, balance: null, routers: state.routers.map(unknown),
       sets: state.sets.map((set) => ({...set, members: set.members.map(unknown)})),
       gaps: Object.fromEntries(Object.keys(state.gaps).map((panel) => [panel, unaffected.includes(panel) ? [] : [reason]])),
     });
@@ -172,6 +175,11 @@ function findings(items, gaps) {
     h("p", {class: severity === "error" ? "error" : "notice"}, h("b", {}, member), `: ${cause}. ${remedy}.`,
       loses ? ` This command loses ${loses}.` : "",
       command !== "" && ` On ${runOn}: `, command !== "" && h("code", {}, command)))];
+}
+
+function backups(rows) {
+  return [h("h2", {}, "Backup"), rows.map(({name, lagSeconds, problem}) =>
+    h("p", {class: problem ? "notice" : "facts"}, h("b", {}, name), `: lag ${duration(lagSeconds)}`, problem && `; ${problem}`))];
 }
 
 function balancer(enabled, pending, problems, age, gaps) {

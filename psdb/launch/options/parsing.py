@@ -144,6 +144,8 @@ def _check_topology(options: argparse.Namespace) -> None:
         return
     shape = shape_of(options)
     shape.check()
+    if options.keep and options.backupTo in (None, "none"):
+        raise UsageError("--keep needs the destination of --backupTo")
     if options.grow and shape.is_one_process:
         raise UsageError("--grow needs a count above 1, such as --shards 2 or --replicas 3")
     if options.sharedPort is not None and (options.replset or shape.is_one_process):

@@ -15,6 +15,7 @@ from psdb_base.limits import CONNECTIONS_MAX
 from psdb_server.diagnostics.control_groups import cores_available
 
 DEFAULT_PORTS: Final = {"up": 27017, "router": 27017, "shardsvr": 27018, "configsvr": 27019}
+KEEP_HELP: Final = "keep this much time restorable, such as 12h (default: as before, or 7d)"
 _AUTO_ROUTERS_MAX: Final = 8
 _FACILITIES: Final = ("auth", "daemon", "user", *(f"local{number}" for number in range(8)))
 ALL, NONE, SUPERVISED, TEMPORARY = Heirs.ALL, Heirs.NONE, Heirs.SUPERVISED, Heirs.TEMPORARY
@@ -67,6 +68,10 @@ def declare_up(flags: Flags) -> None:
     text = "turn the single process in --dbpath into a cluster of processes with the same data"
     add(NONE, "--grow", f"{text}; this cannot be undone")
     _declare_shared_port(topology)
+    add = declaring(flags.section("continuous backup"))
+    text = "keep a backup in this folder or at s3://BUCKET/PREFIX; none ends a former one"
+    add(NONE, "--backupTo DEST", text, type=types.path)
+    add(NONE, "--keep TIME", KEEP_HELP, type=types.duration)
     add = declaring(flags.section("dashboard"))
     text = "serve the web dashboard on localhost (default port: 8081)"
     add(NONE, "--dashboard PORT", text, type=types.port, nargs="?", const=0)

@@ -31,7 +31,7 @@ from pymongo.errors import ConnectionFailure, OperationFailure
 from psdb.client.target import Target
 from psdb.client.target_flags import flags_of
 from psdb.directory.data_directory import DirectoryError
-from psdb.recovery import journal_listing
+from psdb.recovery import archived, journal_listing
 from psdb.recovery.journal_listing import MemberLog, Operation, Survey, latest_logs
 from psdb.recovery.journals import Source
 from psdb.recovery.times import Limit, wall_text
@@ -57,7 +57,14 @@ class Undo:
     ) -> None:
         self._target, self._sources, self._options, self._stack = target, sources, options, stack
         self._client = stack.enter_context(server.client_of(target))
-        self._backup = read_backup(options.backup)
+        backup = options.backup
+        self._stored: list[Source] = []
+        if history := archived.choose(backup, options.history):
+            since = options.since or names.time_in(options.name)
+            backup, self._stored = stack.enter_context(
+                archived.fetched(history, TITLE, since, None)
+            )
+        self._backup = read_backup(backup)
         self._ignored = {tuple(field.split(".")) for field in options.ignoreField}
         self._range: TimeRange | None = None
         self._read()
@@ -68,7 +75,8 @@ class Undo:
         if options.name is not None:
             survey = replace(survey, keeps=partial(names.may_begin, names.time_in(options.name)))
         with Progress(f"{TITLE}: reading", 0) as progress:
-            self._logs = latest_logs(self._sources, replace(survey, on_read=progress.add))
+            sources = [*self._stored, *self._sources]
+            self._logs = latest_logs(sources, replace(survey, on_read=progress.add))
             for gap in filter(None, (log.gap for log in self._logs)):
                 raise CommandError(f"the journal cannot be read to its end: {gap}")
             self._mistake = Mistake(self._logs, self._subject(caught))

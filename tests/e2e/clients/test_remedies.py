@@ -310,3 +310,14 @@ def test_a_cluster_without_shards(operator, start):
     with MongoClient(operator.hosts) as client:
         client.admin.command("addShard", f"127.0.0.1:{shard.port}")
     operator.expect_recovery()
+
+
+@remedy("partialBackup")
+def test_an_external_shard_that_the_backup_omits(tmp_path, start, operator):
+    external = f"127.0.0.1:{start().port}"
+    server = start("--backupTo", str(tmp_path / "backup"), role="up")
+    with MongoClient(server.uri) as client:
+        client.admin.command("addShard", external, name="far", foreign=True)
+        assert "omits the external shards: far" in operator.finding("partialBackup")
+        wait_until(lambda: client.admin.command("removeShard", "far")["state"] == "completed")
+    operator.expect_recovery()

@@ -9,6 +9,7 @@ import pytest
 from e2e.dashboard.dashboards import Dashboard
 from psdb.dashboard.monitoring.server_monitor import with_current_health
 from support.replication_kit import Replicas
+from support.servers import Server
 from support.waiting import wait_until
 
 
@@ -51,3 +52,15 @@ def test_the_page_shows_them(browser, without_majority):
     browser.waits_for(f"[aria-label=Problems] .error:has-text('lacks {lost}')")
     assert "run psdb status" in browser.text("[aria-label=Problems]")
     browser.does("await page.goto('about:blank')")
+
+
+@pytest.mark.long
+def test_the_page_shows_the_lag_of_a_backup(browser, tmp_path):
+    backup = tmp_path / "<b>backup"
+    with (
+        Server.up(tmp_path / "data", "--backupTo", str(backup)) as server,
+        Dashboard(server.uri) as dashboard,
+    ):
+        browser.does("await page.goto(value)", dashboard.url)
+        browser.waits_for(f"[aria-label=Backup]:has-text('{backup}: lag')")
+        browser.does("await page.goto('about:blank')")

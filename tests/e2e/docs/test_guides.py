@@ -85,6 +85,22 @@ def test_the_embedded_examples_run(tmp_path: Path, heading: str) -> None:
 
 
 @pytest.mark.long
+def test_the_continuous_backup_and_its_rehearsal(tmp_path: Path) -> None:
+    page, backup = "docs/guides/backup.md", str(tmp_path / "backup")
+    start, *others = (
+        block.replace("/mnt/backups/shop", backup)
+        for heading in ("Back up continuously", "Rehearse a restore")
+        for block in blocks(page, "sh", heading)
+    )
+    with (
+        Server.up(tmp_path / "data", *start.split()[2:]) as server,
+        MongoClient(server.uri) as client,
+    ):
+        client.shop.sales.insert_many([{}, {}, {}])
+    assert [shell(block, tmp_path) for block in others][-1].split()[-1] == "3"
+
+
+@pytest.mark.long
 def test_import_export_backup_and_restore(tmp_path: Path) -> None:
     (tmp_path / "sales.csv").write_text("item,price\nlamp,20\ndesk,90\n", encoding="utf-8")
     with Server.up(tmp_path / "psdb-data") as server:

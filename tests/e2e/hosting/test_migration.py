@@ -11,7 +11,7 @@ from bson import Decimal128, Int64
 from pymongo import MongoClient
 
 from psdb.container.entrypoint import main as entry_point
-from support.downloads import installed, require
+from support.downloads import conda_programs, require
 from support.errors import code_of
 from support.mongodb import Launcher
 from support.replication_kit import free_ports
@@ -75,10 +75,9 @@ def contents(db):
 def test_the_migration_of_the_guide(tmp_path, monkeypatch, role):
     monkeypatch.setenv("PATH", str(ROOT / ".tools" / "bin"), prepend=":")
     require("mongodump")
-    create = [require("micromamba"), "create", "--yes", "--quiet", "--channel=conda-forge"]
-    old = installed("mongodb-4.2", lambda path: [*create, f"--prefix={path}/env", "mongodb=4.2"])
+    old = conda_programs("mongodb-4.2", "mongodb=4.2")
     monkeypatch.setattr("pymongo.common.MIN_SUPPORTED_WIRE_VERSION", 8)
-    with Launcher(old / "env/bin/mongod") as launcher:
+    with Launcher(old / "mongod") as launcher:
         port = launcher.standalone("--auth")
         with MongoClient("127.0.0.1", port) as client:
             client.admin.command("createUser", "root", pwd="PASSWORD", roles=["root"])

@@ -13,6 +13,7 @@ from bson.binary import Binary
 from bson.int64 import Int64
 from msgspec.structs import replace
 
+from psdb.archive.follower import Follower
 from psdb.directory.backup_files import clear
 from psdb_base.errors import MongoError
 from psdb_server.commands import cluster_login
@@ -26,7 +27,9 @@ from sim.hosts.deployment import ARBITER, DELAYED, HIDDEN, Shape, admin, force
 from sim.hosts.faults import as_standalone, build_index_alone, name_of, restart
 from sim.hosts.incident import remedy
 from sim.hosts.scripted import THREE, insert, logged
+from sim.workloads.archive_scenario import MemoryStore
 from sim.workloads.replica_workload import DB
+from sim.world import SimMachine
 from support.sim_damage import edit, expect_errors
 
 KEYED = Shape({"rs0": THREE}, key=b"key")
@@ -629,3 +632,26 @@ async def test_a_migration_loses_the_config_servers(incident, one):
     await incident.finding("criticalSection")
     await config.start()
     await asyncio.gather(moving, return_exceptions=True)
+
+
+@remedy("stoppedBackup")
+async def test_a_backup_that_has_stopped(incident, primary, *_others):
+    store, stopping = MemoryStore(), asyncio.Event()
+    world = SimMachine(incident.trial.loop, incident.trial.fabric, "backup", 1).world()
+
+    async def back_up():
+        follower = Follower(world, lambda one: admin(incident.entry, one), store, None, print)
+        assert await follower.follow(stopping)
+
+    stopping.set()
+    await back_up()
+    await restart(primary)
+    await asyncio.sleep(240)
+    assert (await incident.status())["findings"] == []
+    await asyncio.sleep(60)
+    assert "lacks the last 5 minutes" in (await incident.finding("stoppedBackup"))["cause"]
+    stopping.clear()
+    running = asyncio.ensure_future(back_up())
+    await incident.expect_recovery()
+    stopping.set()
+    await running

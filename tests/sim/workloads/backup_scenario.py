@@ -163,14 +163,14 @@ class WithBackups(ShardedScenario):
 
     sharded = ShardedScenario.sharded | {LEDGER: {"_id": 1}}
 
-    async def prepare(self):
+    async def prepare(self, restores=LedgerRestores):
         await super().prepare()
         client, ns = self.router_client(), f"{DB}.{LEDGER}"
         middle = {"_id": KEYS * CLIENTS_MAX // 2}
         await self.surely(client, {"split": ns, "middle": middle})
         await self.surely(client, {"moveChunk": ns, "find": middle, "to": self.shards[-1]})
         await client.close()
-        self.restores = LedgerRestores(self)
+        self.restores = restores(self)
         await self.restores.prepare()
 
     def workers(self):

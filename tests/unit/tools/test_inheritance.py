@@ -17,7 +17,7 @@ def spelled(action):
     flag = action.option_strings[0]
     if action.nargs == 0:
         return [flag, flag]
-    values = {"parameters": "a=-b=c", "slowms": "0", "slowOpSampleRate": "0.5"}
+    values = {"keep": "7d", "parameters": "a=-b=c", "slowms": "0", "slowOpSampleRate": "0.5"}
     default = str(next(iter(action.choices))) if action.choices else "7" if action.type else "-x y"
     return [f"{flag}={values.get(action.dest, default)}"]
 
