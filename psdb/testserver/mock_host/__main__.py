@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import threading
+from contextlib import ExitStack
 from queue import SimpleQueue
 from typing import Final
 
@@ -15,12 +16,13 @@ _WAIT_SECONDS: Final = 3600.0
 _READ_BYTES: Final = 65536
 
 
-def _read_until_closed(descriptor: int, names: SimpleQueue[bytes]) -> None:
+def _read_until_closed(descriptor: int, names: SimpleQueue[bytes], at_exit: ExitStack) -> None:
     rest = b""
     while True:
         # On Windows, a blocking read of stdin would also block the loading of libraries.
         if system.is_pipe_readable(descriptor, _WAIT_SECONDS):
             if not (data := os.read(descriptor, _READ_BYTES)):
+                at_exit.close()
                 os._exit(0)
             *lines, rest = (rest + data).split(b"\n")
             for line in filter(None, lines):
@@ -29,8 +31,9 @@ def _read_until_closed(descriptor: int, names: SimpleQueue[bytes]) -> None:
 
 if __name__ == "__main__":
     removals: SimpleQueue[bytes] = SimpleQueue()
-    arguments = sys.stdin.fileno(), removals
+    cleanups = ExitStack()
+    arguments = sys.stdin.fileno(), removals, cleanups
     threading.Thread(target=_read_until_closed, args=arguments, daemon=True).start()
     with importing_server(keeps_code=True):
         from psdb.testserver.mock_host import host
-    host.run(removals.get)
+    host.run(removals.get, cleanups)

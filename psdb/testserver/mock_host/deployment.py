@@ -25,7 +25,6 @@ from psdb_world.ports import World
 from psdb_world.real import RealNetwork
 
 _REPLICA_SET: Final = "rs0"
-_DBPATH: Final = "/data/db"
 
 
 class _OwnNetwork(RealNetwork):
@@ -49,8 +48,11 @@ class _OwnNetwork(RealNetwork):
 class Deployment:
     """A replica set on the disk of `world`, whose address is the host's."""
 
-    def __init__(self, world: World, port: int, version: str) -> None:
-        self._world, self._port, self._version = world, port, version
+    def __init__(
+        self, world: World, dbpath: str, port: int, version: str, *, may_rest: bool
+    ) -> None:
+        self._world, self._dbpath, self._port, self._version = world, dbpath, port, version
+        self._may_rest = may_rest
         self._changing = asyncio.Lock()
         self._member: Member | None = None
         self._last_used = time.monotonic()
@@ -95,7 +97,7 @@ class Deployment:
             "replication": {"replSetName": _REPLICA_SET},
             "setParameter": {"enableTestCommands": "1", mongodb_versions.PARAMETER: self._version},
         }
-        member = Member(world, MEMBER_COMMANDS, options, _DBPATH)
+        member = Member(world, MEMBER_COMMANDS, options, self._dbpath)
         member.identity.has_role = False
         member.host = f"{ADDRESS}:{self._port}"
         member.server = Server(
@@ -112,7 +114,7 @@ class Deployment:
         while not replica_set.is_primary:
             await replica_set.waiters.progress()
         assert replica_set.driver is not None
-        replica_set.driver.may_rest = True
+        replica_set.driver.may_rest = self._may_rest
         return member
 
     async def stop_unless_used(self) -> None:

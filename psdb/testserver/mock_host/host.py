@@ -9,13 +9,15 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import cache
+from tempfile import TemporaryDirectory
 from typing import Final, cast
 
 from msgspec import convert
 from msgspec.structs import replace
 
-from psdb.testserver.mock_host import ADDRESS, READY, TICKET, Ticket
+from psdb.testserver.mock_host import ADDRESS, READY, TICKET, Ticket, switches
 from psdb.testserver.mock_host.deployment import Deployment
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
@@ -33,13 +35,15 @@ from psdb_world.real import SharedFile, real_world
 _RUNNING_MIN: Final = 16
 """This many members never stop, so that a test's fail points and parameters stay in effect."""
 _IDLE_SECONDS: Final = 2.0
+_DBPATH_IN_MEMORY: Final = "/data/db"
 
 
 class Host:
     """The deployments of one test process and its forks."""
 
-    def __init__(self, world: World) -> None:
-        self._world = world
+    def __init__(self, world: World, at_exit: ExitStack) -> None:
+        self._world, self._at_exit = world, at_exit
+        self._disabled = switches.disabled()
         self._tasks = BackgroundTasks(world)
         self._secret = secrets.token_hex(16)
         self._port = 0
@@ -69,10 +73,18 @@ class Host:
             transport.close()
             return
         if ticket.name not in self._deployments:
-            report = self._open_report(ticket.scan_report) if ticket.scan_report else None
-            world = replace(self._world, disk=MemoryDisk(self._pool), scan_report=report)
-            self._deployments[ticket.name] = Deployment(world, self._port, ticket.version)
+            self._deployments[ticket.name] = self._create(ticket)
         self._tasks.keep(self._deployments[ticket.name].accept(transport, handshake))
+
+    def _create(self, ticket: Ticket) -> Deployment:
+        report = self._open_report(ticket.scan_report) if ticket.scan_report else None
+        world = replace(self._world, scan_report=report)
+        if switches.MEMORY_DISK in self._disabled:
+            dbpath = self._at_exit.enter_context(TemporaryDirectory(ignore_cleanup_errors=True))
+        else:
+            world, dbpath = replace(world, disk=MemoryDisk(self._pool)), _DBPATH_IN_MEMORY
+        may_rest = switches.RESTING_TICKS not in self._disabled
+        return Deployment(world, dbpath, self._port, ticket.version, may_rest=may_rest)
 
     def remove(self, name: str) -> None:
         self._removed.add(name)
@@ -104,12 +116,12 @@ class _Arrival(asyncio.Protocol):
             self._transport.close()
 
 
-async def _serve(next_removal: Callable[[], bytes]) -> int:
+async def _serve(next_removal: Callable[[], bytes], at_exit: ExitStack) -> int:
     world = replace(real_world(durable=False), liveness=None)  # a sole member has no peers
     descriptors.raise_limit()
     await scheduler.use_clock(time.perf_counter)
     Pause.submit = world.disk.submit
-    host, loop = Host(world), asyncio.get_running_loop()
+    host, loop = Host(world, at_exit), asyncio.get_running_loop()
 
     def pass_removals() -> None:
         while True:
@@ -119,6 +131,6 @@ async def _serve(next_removal: Callable[[], bytes]) -> int:
     return await host.serve()
 
 
-def run(next_removal: Callable[[], bytes]) -> None:
+def run(next_removal: Callable[[], bytes], at_exit: ExitStack) -> None:
     """Serve forever. `next_removal` blocks until it can return the name of a deployment."""
-    run_loop(_serve(next_removal))
+    run_loop(_serve(next_removal, at_exit))

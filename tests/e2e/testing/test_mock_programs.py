@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from psdb.testing import Standalone
+from psdb.testserver.mock_host import switches
 from support import plugin_kit
 from support.downloads import python_packages
 from support.processes import runs
@@ -100,6 +101,14 @@ print(use().server_info()["version"])
 
 GEVENT = "import gevent.monkey; warnings.simplefilter('ignore'); gevent.monkey.patch_all()\n"
 GREENLETS = "print(len(gevent.joinall([gevent.spawn(use) for _ in range(40)], raise_error=True)))"
+WAITING_GREENLET = """
+def wait(orders):
+    with orders.watch() as changes:
+        gevent.spawn_later(0.1, orders.insert_one, {"_id": 40})
+        print(next(changes)["documentKey"]["_id"])
+wait(use().shop.orders)
+import gc; gc.collect()  # under gevent, PyMongo's finalizers fail during the exit
+"""
 PYFAKEFS = """
 from pyfakefs.fake_filesystem_unittest import Patcher
 with Patcher():
@@ -114,9 +123,10 @@ with Patcher():
     [
         ("gevent==26.9.0", IMPORT + GEVENT + GREENLETS),
         ("gevent==26.9.0", GEVENT + IMPORT + GREENLETS),
+        ("gevent==26.9.0", IMPORT + GEVENT + WAITING_GREENLET),
         ("pyfakefs==6.3.2", IMPORT + PYFAKEFS),
     ],
-    ids=["gevent later", "gevent first", "pyfakefs"],
+    ids=["gevent later", "gevent first", "gevent waits", "pyfakefs"],
 )
 def test_libraries_that_replace_the_system_s_modules(package: str, program: str) -> None:
     assert run(program, PYTHONPATH=str(python_packages(package))) == "40\n"
@@ -160,6 +170,44 @@ clients = [use() for _ in range(150)]
 print(sum(client.shop.orders.count_documents({{}}) for client in clients))
 """
     assert run(program) == "150\n"
+
+
+WORKLOAD = """
+import random
+from pymongo.read_concern import ReadConcern
+for seed in range(3):
+    rng, client = random.Random(seed), mock.MongoClient()
+    orders = client.shop.get_collection("orders", read_concern=ReadConcern("linearizable"))
+    steps = [
+        lambda n: orders.replace_one({"_id": n}, {"text": "x" * 3000 * n}, upsert=True).did_upsert,
+        lambda n: orders.update_many({"_id": {"$gt": n}}, {"$inc": {"n": 1}}).modified_count,
+        lambda n: orders.delete_one({"_id": n}).deleted_count,
+        lambda n: sorted(orders.distinct("n")),
+        lambda n: client.shop.orders.create_index(f"f{n}"),
+        lambda n: client.admin.command("fsync")["ok"],
+        lambda n: threading.Event().wait(0.02 * n),  # the longer ones let the ticks pause
+    ]
+    print([rng.choice(steps)(rng.randrange(12)) for _ in range(50)])
+    print(list(orders.find()), client.shop.command("validate", "orders")["valid"])
+print(len(os.listdir(os.environ["TMPDIR"])), mock.host._current.process.pid)
+"""
+
+
+def test_the_host_s_optimizations_change_no_answer(tmp_path: Path) -> None:
+    answers = set()
+    for disabled, directories in (("", 0), ("memoryDisk,restingTicks", 3)):
+        output = run(IMPORT + WORKLOAD, TMPDIR=str(tmp_path), **{switches.VARIABLE: disabled})
+        transcript, count, pid = output.rsplit(maxsplit=2)
+        answers.add(transcript)
+        assert int(count) == directories
+        wait_until(lambda pid=int(pid): not runs(pid), "its host is gone")
+        assert not list(tmp_path.iterdir())
+    assert len(answers) == 1
+
+
+def test_an_unknown_switch_is_refused() -> None:
+    program = "try: use()\nexcept RuntimeError as error: print(error)"
+    assert "must list only these names" in run(IMPORT + program, **{switches.VARIABLE: "disk"})
 
 
 # -- pytest ----------------------------------------------------------------------------------------
