@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from psdb import driver
-from psdb.mock import recent
+from psdb.mock import bindings, logs, recent, sockets
 from psdb.mock.arguments import Address, Arguments, Hosts
 from psdb.mock.handles import ClientHandles, Namespace
 from psdb.mock.loops import InEachLoop, LoopState
@@ -31,6 +31,10 @@ INITIALIZERS: Final[dict[type, Callable[..., None]]] = {
     found: vars(found)["__init__"] for found in driver.client_classes()
 }
 """The `__init__` of each of PyMongo's client classes, which a patch replaces."""
+
+bindings.install()
+logs.install()
+sockets.install()
 
 
 class _NoExecutor:
@@ -62,6 +66,8 @@ class _Mock(ClientHandles):
         return hash(self._named)
 
     def _init_background(self, *arguments: Any) -> None:
+        settings = self._topology_settings
+        settings._topology_id = logs.MockId(settings._topology_id)
         super()._init_background(*arguments)
         self._kill_cursors_executor = _NoExecutor()
 

@@ -5,7 +5,8 @@ objects in their client would form a cycle, and its deployment would then wait f
 The client therefore refers to them weakly, and keeps only the attributes that a test has assigned.
 
 An object's identity follows its name and options. Its assigned attributes follow the name alone,
-since mongomock returns one database whatever the options are.
+since mongomock returns one database whatever the options are. As there, a collection with other
+options than its database's is a separate object: a patch that wraps a method would ignore them.
 """
 
 # ruff: noqa: SLF001
@@ -45,6 +46,8 @@ class Namespace:
     def child(self, new: Any) -> Any:
         """Return the object that stands for one that PyMongo has just created."""
         if (cls := _CLASSES.get(type(new))) is None:  # a test has patched PyMongo's method
+            return new
+        if issubclass(cls, _Collection) and _options_of(new) != _options_of(new.database):
             return new
         child = self._children.get(new.name) or self._children.setdefault(new.name, Namespace())
         for handle in child.handles.values():

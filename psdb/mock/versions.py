@@ -12,12 +12,14 @@ from psdb_base import mongodb_versions
 
 _NUMBER: Final = re.compile(r"(\d+)(\.\d+)*")
 _MONGOMOCK_VARIABLE: Final = "MONGODB"
+_variable: Final = os.environ.get
+"""Bound now, because tests patch it to return one value for every name."""
 
 
 def _from_environment() -> str | None:
-    other = os.environ.get(_MONGOMOCK_VARIABLE, "")  # an application may keep its address there
+    other = _variable(_MONGOMOCK_VARIABLE, "")  # an application may keep its address there
     is_version = _NUMBER.fullmatch(other) and other.count(".") in (1, 2)
-    return os.environ.get(mongodb_versions.VARIABLE) or (other if is_version else None)
+    return _variable(mongodb_versions.VARIABLE) or (other if is_version else None)
 
 
 _AT_IMPORT: Final = _from_environment()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import inspect
+import logging
 import os
 import socket
 import threading
@@ -101,6 +102,29 @@ def test_the_arguments_apply_except_those_about_the_servers(only_loopback: None)
     assert orders.find_one()["at"].tzinfo is not None
     with pytest.raises(mongomock.ConfigurationError):
         mongomock.MongoClient(no_such_option=1)
+
+
+@pytest.mark.parametrize("name", ["socket.getaddrinfo", "socket.socket", "socket.socket.connect"])
+def test_a_network_guard_stops_only_real_clients(standalone: Standalone, name: str) -> None:
+    with asyncio.Runner() as runner, mock.patch(name, side_effect=OSError("guarded")):
+        assert runner.run(ids(mongomock.AsyncMongoClient())) == ids(mongomock.MongoClient()) == []
+        with (
+            pymongo.MongoClient(standalone.uri, loadBalanced=True, directConnection=False) as real,
+            pytest.raises(ConnectionFailure, match="guarded"),
+        ):
+            ids(real)
+
+
+def test_pymongo_logs_real_clients_and_on_request(standalone: Standalone) -> None:
+    def is_logged(client, logger: str | None) -> bool:
+        with unittest.TestCase().assertLogs(logger, logging.DEBUG) as log:
+            logging.getLogger(logger).debug("counting")
+            ids(client)
+        return "distinct" in str(log.output)
+
+    assert is_logged(standalone.client(), None)
+    loggers = (None, "pymongo", "pymongo.command")
+    assert [is_logged(mongomock.MongoClient(), name) for name in loggers] == [False, True, True]
 
 
 def test_a_client_works_after_close_and_needs_none() -> None:

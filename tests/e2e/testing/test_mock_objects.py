@@ -5,6 +5,11 @@ from __future__ import annotations
 import asyncio
 import gc
 import inspect
+import logging
+import threading
+import unittest
+import uuid
+from datetime import UTC, datetime
 from importlib import import_module
 from types import ModuleType
 from unittest import mock
@@ -111,6 +116,14 @@ def test_other_options_leave_the_original_unchanged(mocks) -> None:
     assert other == orders
 
 
+def test_a_collection_with_other_options_keeps_them_during_a_patch(mocks) -> None:
+    db, now = mocks.MongoClient().shop, datetime(2020, 1, 1, tzinfo=UTC)
+    db.orders.insert_one({"at": now})
+    with mock.patch.object(db.orders, "find_one", wraps=db.orders.find_one):
+        aware = db.get_collection("orders", codec_options=CodecOptions(tz_aware=True))
+        assert aware.find_one()["at"] == now
+
+
 def test_a_subclass_is_a_client(mocks) -> None:
     class Shop(mocks.MongoClient):
         def __init__(self) -> None:
@@ -162,6 +175,38 @@ def test_the_wrappers_of_conftest_files_are_harmless(mocks, monkeypatch) -> None
     orders.bulk_write([UpdateOne({"_id": 1}, {"$set": {"a": 1}}, upsert=True)])
     assert orders.find_one() == {"_id": 1, "a": 1}
     assert not hasattr(pymongo.collection, "BulkOperationBuilder")
+
+
+# -- what a test has patched -----------------------------------------------------------------------
+
+PATCHED = """
+    builtins.open datetime.datetime json.dumps json.loads os.environ os.environ.get os.getenv
+    os.getpid os.path.exists os.urandom pathlib.Path.exists random.choice random.randint
+    socket.create_connection socket.getaddrinfo socket.socket socket.socket.connect
+    socket.socket.sendall subprocess.Popen time.monotonic time.sleep uuid.uuid4
+"""
+
+
+@pytest.mark.parametrize("name", PATCHED.split())
+@pytest.mark.parametrize(
+    "result", [mock.DEFAULT, "text", uuid.UUID(int=7)], ids=["mock", "text", "uuid"]
+)
+def test_clients_are_independent_of_what_a_test_has_patched(mocks, name: str, result) -> None:
+    at, store = datetime(2020, 1, 1), mocks.store.ServerStore()
+    with mock.patch(name, return_value=result):
+        for number in (1, 2):
+            mocks.MongoClient(_store=store).shop.orders.insert_one({"_id": number, "at": at})
+        found = list(mocks.MongoClient(_store=store).shop.orders.find())
+    assert found == [{"_id": 1, "at": at}, {"_id": 2, "at": at}]
+
+
+def test_a_client_adds_nothing_to_the_application_s_log(mocks) -> None:
+    with unittest.TestCase().assertLogs(level=logging.DEBUG) as log:
+        logging.getLogger("shop").debug("registering")
+        mocks.MongoClient().shop.users.insert_one({"password": "secret"})
+    # A real client of another test may log meanwhile, in the background.
+    own = [record for record in log.records if record.thread == threading.get_ident()]
+    assert [record.name for record in own] == ["shop"]
 
 
 # -- options ---------------------------------------------------------------------------------------
@@ -270,9 +315,12 @@ def version_after(mocks, version: str) -> str:
         return mocks.MongoClient().server_info()["version"]
 
 
-def is_patched_with_other_options(db) -> bool:
-    with mock.patch.object(db.orders, "drop") as drop:
-        return db.get_collection("orders", read_preference=ReadPreference.NEAREST).drop is drop
+def motor_returns_a_coroutine(mocks) -> bool:
+    async def work() -> bool:
+        await (result := import_module(MOTOR[mocks.__name__]).AsyncMongoMockClient().a.b.drop())
+        return inspect.iscoroutine(result)
+
+    return asyncio.run(work())
 
 
 def motor_calls_the_patched_sync_class(mocks) -> bool:
@@ -291,7 +339,7 @@ def motor_calls_the_patched_sync_class(mocks) -> bool:
         ("client.list_database_names()", [], ["admin", "config", "local"]),
         ("client.get_database('shop', aware).codec_options.tz_aware", False, True),
         ("client.get_database('shop', aware) is db", True, False),
-        ("is_patched_with_other_options(db)", False, True),
+        ("motor_returns_a_coroutine(mocks)", True, False),
         ("motor_calls_the_patched_sync_class(mocks)", True, False),
         ("mocks.MongoClient(no_such_option=1).port", 27017, "ConfigurationError"),
         ("version_after(mocks, '5.0.5')", "5.0.5", "7.0.0"),
