@@ -2,12 +2,16 @@
 
 Each generated shape runs with several sets of constants on both servers, and on PSDB also with a
 tenth of the data. The report ranks the shapes by server CPU time relative to MongoDB's, and by
-their growth. It reads the CPU clocks of other processes, which needs Linux.
+their growth. The inputs of features have their own data, and only a ratio.
+
+It reads the CPU clocks of other processes, which needs Linux.
 """
 
 from __future__ import annotations
 
 import itertools
+import math
+import re
 import time
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -16,7 +20,7 @@ from random import Random
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
-from parity.generators import applications
+from parity.generators import applications, features
 from parity.servers import PSDB, MongoDB
 from psdb.compat.cases import Topology
 from psdb.terminal.columns import columns
@@ -24,7 +28,7 @@ from psdb.terminal.columns import columns
 POSTS = 30_000
 """About 16 MB, which exceeds the thresholds for paging and for the cache of decoded documents."""
 WARM_RUNS, RUNS = 2, 3
-SHOWN = 20
+SHOWN = 50
 _SCHEDULER_CLOCK = 2
 _SETTLE_SECONDS = 0.0005
 """The clock of another process omits its current run, so let it finish the request and block."""
@@ -38,7 +42,7 @@ class Measurement:
     seed: int
     mongodb: float
     psdb: float
-    psdb_tenth: float
+    psdb_tenth: float = math.inf
 
     @property
     def ratio(self):
@@ -85,46 +89,78 @@ class Meter:
             db.client.admin.command("fsync")
         return sorted(seconds[WARM_RUNS:])[RUNS // 2], sizes
 
+    def measure_work(self, work):
+        """Return the median CPU time of a feature's request in a new collection, and its results."""
+        db, admin = self._client.cliffs, self._client.admin
+        collection = db.create_collection("inputs", **work.options)
+        try:
+            if self._is_sharded:
+                admin.command("shardCollection", "cliffs.inputs", key={"_id": "hashed"})
+            for keys in work.indexes:
+                collection.create_index(keys)
+            collection.insert_many(work.documents(Random(work.name)), ordered=False)
+            admin.command("fsync")
+            seconds, results = [], []
+            for number in range(1 + RUNS):
+                work.before(collection)
+                before = self._seconds()
+                results.append(work.request(collection, Random(f"{work.name} {number}")))
+                seconds.append(self._seconds() - before)
+            return sorted(seconds[1:])[RUNS // 2], results
+        finally:
+            self._client.drop_database(db)
+
     def _seconds(self):
         time.sleep(_SETTLE_SECONDS)
         return sum(time.clock_gettime(~pid << 3 | _SCHEDULER_CLOCK) for pid in self._pids)
 
 
-def distinct_shapes(first):
+def distinct_shapes(generator, first, pattern):
     """Yield seeds with their shapes, until new ones become rare."""
     names, repeats = set(), 0
     for seed in itertools.count(first):
-        shape = applications.shape(seed)
+        shape = generator.shape(seed)
         repeats = repeats + 1 if shape.name in names else 0
         if repeats > 1000:
             return
         if not repeats:
             names.add(shape.name)
-            yield seed, shape
+            yield from [(seed, shape)] if re.search(pattern, shape.name) else ()
 
 
-def run(mongod, topology, first, count):
+def _of_applications(theirs, ours):
+    reference, whole, tenth = theirs.load(POSTS), ours.load(POSTS), ours.load(POSTS // 10)
+    return lambda shape: (
+        theirs.measure(reference, shape),
+        ours.measure(whole, shape),
+        ours.measure(tenth, shape),
+    )
+
+
+def _of_features(theirs, ours):
+    return lambda work: (theirs.measure_work(work), ours.measure_work(work))
+
+
+INPUTS = {"applications": (applications, _of_applications), "features": (features, _of_features)}
+
+
+def run(mongod, topology, inputs, first, count, pattern):
     """Measure `count` shapes and print the report. Return how many had other results."""
-    measurements, differences = [], 0
+    measurements, differences, (generator, prepare) = [], 0, INPUTS[inputs]
     with ExitStack() as stack:
-        theirs, ours = (
-            Meter(stack.enter_context(server).client, topology)
-            for server in (MongoDB(topology, mongod), PSDB(topology))
-        )
-        reference, whole, tenth = theirs.load(POSTS), ours.load(POSTS), ours.load(POSTS // 10)
-        for seed, shape in itertools.islice(distinct_shapes(first), count):
+        servers = (MongoDB(topology, mongod), PSDB(topology))
+        measure = prepare(*(Meter(stack.enter_context(one).client, topology) for one in servers))
+        for seed, shape in itertools.islice(distinct_shapes(generator, first, pattern), count):
             try:
-                mongodb, expected = theirs.measure(reference, shape)
+                seconds, (expected, actual, *_) = zip(*measure(shape), strict=True)
             except OperationFailure as error:  # an old mongos needs the shard key for some writes
-                print(f"{shape.name}: skipped, because MongoDB fails with code {error.code}")
+                print(f"{shape.name}: skipped, because a server fails with code {error.code}")
                 continue
-            psdb, actual = ours.measure(whole, shape)
             if actual != expected:
                 differences += 1
                 print(f"{shape.name} (seed {seed}): {actual} results, not {expected}", flush=True)
-            small = ours.measure(tenth, shape)[0]
-            measurements.append(Measurement(shape.name, seed, mongodb, psdb, small))
-    print(f"[{topology}]", *report(measurements), sep="\n", flush=True)
+            measurements.append(Measurement(shape.name, seed, *seconds))
+    print(f"[{topology}, {inputs}]", *report(measurements), sep="\n", flush=True)
     return differences
 
 
@@ -136,7 +172,8 @@ def report(measurements):
         f"99th percentile {p99:.1f}, worst {ratios[-1]:.1f}."
     )
     lines = [summary]
-    for key, count in (("ratio", SHOWN), ("growth", SHOWN // 2)):
+    has_growth = any(each.growth for each in measurements)
+    for key, count in (("ratio", SHOWN), ("growth", SHOWN // 2))[: 1 + has_growth]:
         worst = sorted(measurements, key=lambda each: -getattr(each, key))[:count]
         rows = [
             (

@@ -58,6 +58,8 @@ def parse(arguments):
     add("--record", action="store_true", help="record the suite of `psdb compat`")
     add("--cliffs", type=Path, metavar="MONGOD", help="rank shapes by CPU time over this mongod's")
     add("--shapes", type=int, default=300, metavar="N", help="shapes that --cliffs measures")
+    add("--inputs", choices=cliffs.INPUTS, action="append", help="of --cliffs (default: all)")
+    add("--named", default="", metavar="REGEX", help="measure only the shapes with such a name")
     add("--if-available", action="store_true", help="succeed if MongoDB cannot be installed")
     options = parser.parse_args(arguments)
     if options.uri and len(options.topology or ()) != 1:
@@ -115,7 +117,9 @@ def main(arguments=None):
     if options.cliffs:
         topologies = options.topology or (Topology.REPLICA_SET, Topology.SHARDED)
         runs = [
-            cliffs.run(options.cliffs, each, options.seed, options.shapes) for each in topologies
+            cliffs.run(options.cliffs, each, inputs, options.seed, options.shapes, options.named)
+            for inputs in options.inputs or cliffs.INPUTS
+            for each in topologies
         ]
         return int(any(runs))
     mongod = find_mongod(version := options.mongodb_version)
