@@ -122,11 +122,11 @@ class ParsedDate(Struct):
             self.warnings.append((position, "The parsed time was invalid", char))
         if has_date and not _is_date(self.year, self.month, self.day):
             self.warnings.append((position, "The parsed date was invalid", char))
-        details = "".join(
-            f"; {offset}: {message} '{character if character.isascii() else chr(0xFFFD)}'"
-            for offset, message, character in self.errors + self.warnings
-        )
-        if details:
+        if self.errors or self.warnings:
+            details = "".join(
+                f"; {offset}: {message} '{character if character.isascii() else chr(0xFFFD)}'"
+                for offset, message, character in self.errors + self.warnings
+            )
             raise conversion_failure(f"Error parsing date string '{self.text}'{details}")
         if None in (self.year, self.month, self.day):
             raise conversion_failure(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from functools import cache
+from functools import cache, lru_cache
 from typing import Final
 
 from psdb_query.dates import calendar
@@ -49,11 +49,25 @@ _PARTS: Final = {
 _PART: Final = re.compile("|".join(sorted(_PARTS, key=len, reverse=True)))
 
 
+_DIGIT_SYNTAX: Final = re.compile(r"(\\.|\{[0-9,]+\})|\[[0-9][0-9-]*\]|[0-9]")
+_TO_ZEROS: Final = str.maketrans("123456789", "000000000")
+_SHAPE_LENGTH_MAX: Final = 80
+
+
 @cache
-def _pattern(text: str) -> re.Pattern[str]:
+def _patterns(text: str) -> tuple[re.Pattern[str], re.Pattern[str]]:
+    """Compile a form, and a pattern that matches the shape of any text that the form matches."""
     while _PART.search(text):
         text = _PART.sub(lambda match: _PARTS[match[0]], text)
-    return re.compile(text, re.IGNORECASE)
+    shape = _DIGIT_SYNTAX.sub(lambda match: match[1] or "0", text)
+    return re.compile(text, re.IGNORECASE), re.compile(shape, re.IGNORECASE)
+
+
+@lru_cache(maxsize=4096)
+def _candidates(shape: str) -> list[tuple[re.Pattern[str], _Action]]:
+    """Return the forms that a text can begin with, given its shape: all its digits are zeros."""
+    forms = ((*_patterns(text), action) for text, action in _FORMS)
+    return [(exact, action) for exact, rough, action in forms if not shape or rough.match(shape)]
 
 
 _NO_BREAK_SPACE: Final = "\xc2\xa0"
@@ -72,27 +86,19 @@ class _Scanner:
 
     def run(self) -> None:
         """Scan the whole input."""
-        while True:
-            end, action, match = self._next()
-            if match is None:
-                char = self.text[self.offset]
-                if char == "\0" or char == "\n":
-                    self.parsed.check(self.offset + 1, has_date=self.dates > 0)
-                    return
-                if char not in " .,\t":
-                    self.add_error("Unexpected character")
-                self.offset += 1
-                continue
-            action(self, match[0])
-            self.offset = end
-
-    def _next(self) -> tuple[int, _Action, re.Match[str] | None]:
-        best: tuple[int, _Action, re.Match[str] | None] = (self.offset, _no_op, None)
-        for pattern, action in _FORMS:
-            match = _pattern(pattern).match(self.text, self.offset)
-            if match is not None and match.end() > best[0]:
-                best = (match.end(), action, match)
-        return best
+        text = self.text
+        shape = text.translate(_TO_ZEROS) if len(text) <= _SHAPE_LENGTH_MAX else ""
+        while (char := text[offset := self.offset]) != "\0" and char != "\n":
+            end, chosen = offset, None
+            for pattern, action in _candidates(shape[offset:]):
+                if (match := pattern.match(text, offset)) and match.end() > end:
+                    end, chosen = match.end(), action
+            if chosen is not None:
+                chosen(self, text[offset:end])
+            elif char not in " .,\t":
+                self.add_error("Unexpected character")
+            self.offset = max(end, offset + 1)
+        self.parsed.check(offset + 1, has_date=self.dates > 0)
 
     def add_error(self, message: str, *, warning: bool = False) -> None:
         """Record an error or a warning at the current token."""
@@ -140,16 +146,13 @@ class _Scanner:
 
 
 _Action = Callable[[_Scanner, str], None]
-_NUMBER: Final = re.compile("[0-9]+")
-_LETTERS: Final = re.compile("[A-Za-z]+")
+_numbers: Final = re.compile("[0-9]+").findall
+_HALF: Final = re.compile(r"([ap])\.?m", re.IGNORECASE)
+_LETTERS: Final = re.compile("(?:(?<=[0-9])(?:st|nd|rd|th))?([a-z]+)", re.IGNORECASE)
 
 
 def _no_op(_scan: _Scanner, _text: str) -> None:
     pass
-
-
-def _numbers(text: str) -> list[str]:
-    return _NUMBER.findall(text)
 
 
 def _year(text: str) -> int:
@@ -164,14 +167,14 @@ def _month_of(text: str) -> int:
 
 def _date(order: str) -> _Action:
     """Build a date action. `order` lists the numeric `y`, `m` and `d`; `M` is a month name."""
+    year_at, month_at, day_at = map(order.replace("M", "").find, "ymd")
 
     def read(scan: _Scanner, text: str) -> None:
         if not scan.begin_date():
             return
-        numbers = iter(_numbers(text))
-        parts = {part: next(numbers, None) for part in order if part != "M"}
-        month = _month_of(text) if "M" in order else int(parts["m"] or 0)
-        year, day = parts.get("y"), parts.get("d", "1")
+        numbers = [*_numbers(text), "", ""]  # for the parts that the order or the text lacks
+        month = _month_of(text) if month_at < 0 else int(numbers[month_at] or 0)
+        year, day = numbers[year_at], numbers[day_at]
         scan.parsed.set_date(_year(year) if year else None, month, int(day or 1))
 
     return read
@@ -209,7 +212,7 @@ def _millisecond(digits: str) -> int:
 
 def _to_24_hour(text: str, hour: int) -> int:
     """Convert an hour to the 24-hour clock if the token contains `am` or `pm`."""
-    match = re.search(r"([ap])\.?m", text, re.IGNORECASE)
+    match = _HALF.search(text)
     if match is None:
         return hour
     return hour % 12 + (12 if match[1].lower() == "p" else 0)

@@ -55,3 +55,23 @@ def test_formats(form, monkeypatch):
     assert format_parser._regular_form(form)
     monkeypatch.setattr(format_parser, "_regular_form", lambda _form: None)
     assert found == [outcome(format_parser.read_date, *case) for case in cases]
+
+
+def test_the_shape_of_a_text_keeps_each_form_that_matches_it(monkeypatch):
+    rng = random.Random(3)
+    words = [*"-/.:,+ Tt@W", " ", "Jan", "sept", "IV", "pm", "a.m.", "GMT", "th", "monday", "days"]
+
+    def piece():
+        return rng.choice([*parts(rng).values(), str(rng.randrange(400)), *rng.sample(words, 8)])
+
+    usual = ["{d}.{m}.{Y} {H}:{M}:{S}", "{m}/{d}/{Y}", "{Y}{m}{d}T{H}{M}{S}", "{d}-Jan-{Y} {H}.{M}"]
+    texts = [rng.choice(usual).format_map(parts(rng)) for _ in range(500)]
+    texts += ["".join(piece() for _ in range(rng.randint(1, 7))) for _ in range(3000)]
+    found = [outcome(scanner.scan_date, text, ZONES[0]) for text in texts]
+    monkeypatch.setattr(scanner, "_SHAPE_LENGTH_MAX", 0)
+    assert found == [outcome(scanner.scan_date, text, ZONES[0]) for text in texts]
+
+
+@pytest.mark.parametrize("text", ["2ndIV2020", "2ndApr2020", "2nd April 2020", "Apr2nd2020"])
+def test_a_month_may_follow_the_suffix_of_a_day(text):
+    assert scanner.scan_date(text, ZONES[0]) == scanner.scan_date("2020-04-02", ZONES[0])
