@@ -89,7 +89,7 @@ def evaluate(expr: Expr, scope: ColumnScope) -> Column:
             return kernel(expr, scope)
         except UnsupportedError:
             pass
-    if expr.function is None or not expr.operands:
+    if expr.function is None or not expr.operands or any(map(_copies_fields, expr.operands)):
         return by_rows(expr, scope)
     operands = operands_of(expr, scope)
     groups, first = distinct_inputs(operands, len(scope))
@@ -97,6 +97,13 @@ def evaluate(expr: Expr, scope: ColumnScope) -> Column:
     # A result can be as large as its operands. Row code handles large ones a few at a time.
     require(sum(map(memory_of, values)) <= _VALUE_BYTES_MAX)
     return Column.of(list(map(expr.function, *map(paced, values)))).take(groups)
+
+
+def _copies_fields(expr: Expr) -> bool:
+    """Return whether a kernel would return copied BSON, which row code would have to decode."""
+    if expr.operator in ("$filter", "$map"):
+        return _copies_fields(expr.operands[0])
+    return expr.operator == "$objectToArray"
 
 
 def operands_of(expr: Expr, scope: ColumnScope) -> list[Column]:
