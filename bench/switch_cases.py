@@ -214,6 +214,7 @@ CASES = {
     "plainPatterns": pipeline(
         "Filter by a pattern", match(text0={"$regex": r"(e|a) \d+7$"}), COUNT
     ),
+    "probeContainers": pipeline("Filter by a whole array", match(tags=[1, 2, 3]), COUNT),
     "mergeMatches": pipeline("Two filters, the second indexed", match(v={"$gt": 5}), match(k=7)),
     "matchIntoUnion": pipeline("Filter a union", {"$unionWith": "large"}, match(k=7)),
     "moveMatch": pipeline("Filter after `$set`", LABEL, match(k=7)),

@@ -12,6 +12,7 @@ QUERY_OPTIMIZATIONS: Final = {
     # Expressions
     "mergeEqualities": "Evaluates an `$or` of many equalities of one field as an `$in`",
     "plainPatterns": "Matches a pattern whose backtracking is bounded without a time limit",
+    "probeContainers": "Ends the comparison with an object or an array at its first difference",
     # Rewrites, in `optimizer`
     "mergeMatches": "Merges adjacent `$match` stages",
     "matchIntoUnion": "Applies a `$match` to both inputs of a `$unionWith`",

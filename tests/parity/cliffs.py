@@ -90,7 +90,7 @@ class Meter:
         return sorted(seconds[WARM_RUNS:])[RUNS // 2], sizes
 
     def measure_work(self, work):
-        """Return the median CPU time of a feature's request in a new collection, and its results."""
+        """Like `measure`, for a feature's request in a new collection."""
         db, admin = self._client.cliffs, self._client.admin
         collection = db.create_collection("inputs", **work.options)
         try:

@@ -20,6 +20,7 @@ from psdb_query.expressions.core import truthy
 from psdb_query.filters import predicates, tree
 from psdb_query.filters.branches import BRANCHES_MIN, branches_of
 from psdb_query.filters.operands import is_regex
+from psdb_query.filters.probes import probed
 from psdb_query.filters.traverse import Test, match_path
 
 type Match = Callable[[Any, Env], bool]
@@ -79,11 +80,13 @@ _WHOLE_ARRAY: Final = frozenset({tree.ElemMatchObject, tree.ElemMatchValue, tree
 
 
 def _test_compare(node: tree.Compare, ctx: CompileContext) -> Test:
-    return predicates.comparison(node.op, node.value, ctx.collation)
+    test = predicates.comparison(node.op, node.value, ctx.collation)
+    is_container = node.value.__class__ in (dict, list)
+    return probed(test, [node.value], ctx) if is_container and node.op == "$eq" else test
 
 
 def _test_in(node: tree.In, ctx: CompileContext) -> Test:
-    among = predicates.membership(node.values, ctx.collation)
+    among = probed(predicates.membership(node.values, ctx.collation), node.values, ctx)
     if not node.regexes:
         return among
     tests = [_test_regex(regex, ctx) for regex in paced(node.regexes, 50)]

@@ -134,6 +134,7 @@ _SCHEMA = {
 _FIELDS = {"$objectToArray": "$$ROOT"}
 _OTHERS = {"$filter": {"input": _FIELDS, "cond": {"$ne": ["$$this.k", "n"]}}}
 _RENAMED = {"$map": {"input": _FIELDS, "in": {"k": {"$toUpper": "$$this.k"}, "v": "$$this.v"}}}
+_RENAMING = {"$replaceWith": {"$arrayToObject": _RENAMED}}
 
 
 def values(rng):
@@ -149,7 +150,7 @@ def values(rng):
         "$group": _counted({"$group": {"_id": "$v"}}),
         "$addToSet": _counted({"$group": {"_id": 0, "v": {"$addToSet": "$v"}}}, {"$unwind": "$v"}),
         "filtered fields": _largest({"$bsonSize": {"$arrayToObject": _OTHERS}}),
-        "renamed fields": lambda c, _rng: len(list(c.aggregate([{"$replaceWith": {"$arrayToObject": _RENAMED}}]))),
+        "renamed fields": lambda c, _rng: len(list(c.aggregate([_RENAMING]))),
         "index": _index("v"),
         "$out": lambda c, _rng: list(c.aggregate([{"$out": "copy"}])),
         "$merge": lambda c, _rng: list(c.aggregate([{"$merge": "copy"}])),
@@ -162,6 +163,7 @@ _CONTENTS = {
     "fields": lambda rng, size: {f"f{n}": rng.random() for n in range(size // 15)},
     "rows": lambda rng, size: [{"k": f"k{n}", "q": rng.random()} for n in range(size // 35)],
 }
+_ADDITION = [{"$set": {"n": {"$add": ["$n", 1]}}}]
 _IMAGES = {"changeStreamPreAndPostImages": {"enabled": True}}
 
 
@@ -173,7 +175,7 @@ def sizes(rng):
         "replace": lambda c, n, rng: c.replace_one({"_id": n}, {"n": rng.random(), "v": body}),
         "$inc": lambda c, n, _rng: c.update_one({"_id": n}, {"$inc": {"n": 1}}),
         "$push": lambda c, n, _rng: c.update_one({"_id": n}, {"$push": {"log": n}}),
-        "pipeline": lambda c, n, _rng: c.update_one({"_id": n}, [{"$set": {"n": {"$add": ["$n", 1]}}}]),
+        "pipeline": lambda c, n, _rng: c.update_one({"_id": n}, _ADDITION),
         "findAndModify": lambda c, n, _rng: c.find_one_and_update({"_id": n}, {"$inc": {"n": 1}}),
         "insert": lambda c, n, _rng: c.insert_one({"n": n, "v": body}),
     })  # fmt: skip
