@@ -23,8 +23,8 @@ CLIENTS: Final = ("status", "undo", "backup", "export", "import")
 SHARED_SECTIONS: Final = {
     "Server options": SERVERS,
     "Storage options": ("up", "shardsvr", "configsvr"),
-    "Address options": ("dashboard", *CLIENTS),
     "Connection options": ("initiate", *CLIENTS),
+    "Address options": ("dashboard", *CLIENTS),
     "Transfer options": ("export", "import"),
 }
 """Options that all commands of a group have in common are listed once, under these headings."""
