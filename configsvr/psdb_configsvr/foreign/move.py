@@ -18,13 +18,12 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers import resume_tokens
-from psdb_base.identifiers.session_id import SessionId
-from psdb_base.scheduling.pausing import yield_point
 from psdb_configsvr.catalog import engines, routing
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.foreign import leases
 from psdb_configsvr.foreign.copying import DatabaseCopy, RemoteDatabase
+from psdb_configsvr.foreign.retries import RetryBarrier
 from psdb_configsvr.shards import participants
 from psdb_shardsvr.coordination.coordinator import (
     AttemptAbortedError,
@@ -33,7 +32,6 @@ from psdb_shardsvr.coordination.coordinator import (
     Phase,
     own_lock,
 )
-from psdb_shardsvr.migration.recipient import store_session
 from psdb_world.hybrid_clock import timestamp_to_int
 
 _CURSOR_LOST: Final = (Code.CURSOR_NOT_FOUND, Code.QUERY_PLAN_KILLED)
@@ -66,10 +64,13 @@ class ForeignMove(Coordinator[ClusterContext]):
 
     async def clone(self) -> None:
         self._copy = copy = DatabaseCopy(self._database("from"), self._database("to"))
+        retries = RetryBarrier(self.context, self.document["from"], self.document["to"])
         try:
+            await retries.prepare()
             await copy.copy_online()
             async with self._writes_blocked():
                 await copy.finish()
+                await retries.complete()
                 await self._commit()
         except MongoError as error:
             await copy.close()
@@ -87,24 +88,7 @@ class ForeignMove(Coordinator[ClusterContext]):
                 yield
         else:
             await participants.block(self, [source])
-            await self._bar_retries(source)
             yield
-
-    async def _bar_retries(self, source: str) -> None:
-        """Copy which statements a shard has executed, whose retries the engine would repeat.
-
-        A router finds these records when it claims an attempt; see `ForeignDatabase`. They start at
-        statement 0, because only a command's first statement is claimed, and it may have no record.
-        """
-        storage = self.context.store.storage
-        command = {"_shardsvrGiveSessions": 1, "toHosts": []}
-        reply = await participants.command_on(self.context, source, command)
-        for lsid, number, last in reply.get("executed", ()):
-            await storage.engine.throttle()
-            run = {"first": 0, "last": last, "result": {"n": 0, "nModified": 0}}
-            session = SessionId.read(lsid).before_move.value
-            store_session(storage, {"lsid": session, "txnNumber": number, "statements": [run]})
-            await yield_point()
 
     async def _commit(self) -> None:
         cluster, db, attempt = self.context, self.ns, self.document["attempt"]

@@ -33,6 +33,9 @@ from psdb_world.ports import World
 if TYPE_CHECKING:
     from psdb_shardsvr.coordination.coordinator import Coordinator
 
+INCOMPLETE_HISTORY: Final = -2
+"""The statement id that marks a write which another engine has executed, with unknown results."""
+
 LIFETIME: Final = "transactionLifetimeLimitSeconds"
 _CACHE_BYTES_MIN: Final = 256 * 1024 * 1024
 """A smaller cache, which MongoDB does not allow, must not reject transactions that it accepts."""
@@ -234,6 +237,15 @@ class Transactions:
             and OUTCOME in record.results_in_range(OUTCOME, OUTCOME)
         )
 
+    def _ran_on_another_engine(self, lsid: SessionId, number: int) -> bool:
+        """Such a record has no user, because the engine knows only the cluster's own login."""
+        record = self._storage.engine.sessions.get(SessionId(lsid.id))
+        return (
+            record is not None
+            and record.txn_number == number
+            and bool(record.results_in_range(INCOMPLETE_HISTORY, INCOMPLETE_HISTORY))
+        )
+
     def _unknown(self, lsid: SessionId, number: int) -> MongoError:
         if self.was_committed(lsid, number):
             return committed(number)
@@ -248,8 +260,8 @@ class Transactions:
         """Register a retryable write. A higher number aborts the session's open transaction.
 
         Raises:
-            MongoError: IncompleteTransactionHistory (217) if the number is that of a transaction,
-                or TransactionTooOld (225) if it is lower.
+            MongoError: IncompleteTransactionHistory (217) if the number is that of a transaction
+                or of a write on another engine, or TransactionTooOld (225) if it is lower.
         """
         known = self.latest.get(lsid)
         if known is not None and number < known.number:
@@ -266,6 +278,12 @@ class Transactions:
             or self._storage.engine.state.prepared.get(lsid, number) is not None
         ):
             raise converted_write_retried()
+        if self._ran_on_another_engine(lsid, number):
+            raise MongoError(
+                Code.INCOMPLETE_TRANSACTION_HISTORY,
+                "the first attempt at this write was on an external shard, before a database moved "
+                "from there, and may have taken effect",
+            )
         record = self._storage.engine.sessions.get(lsid)
         newest = max(self.begun_writes.get(lsid, -1), -1 if record is None else record.txn_number)
         if number < newest:
@@ -287,6 +305,10 @@ class Transactions:
         """
         known, record = self.latest.get(lsid), self._storage.engine.sessions.get(lsid)
         if known is not None and (known.is_open or known.number >= number):
+            return False
+        # Without a user, such a write has this session's own record.
+        may_have_run = not lsid.is_plain or (record is not None and record.txn_number == number)
+        if may_have_run and self._ran_on_another_engine(lsid, number):
             return False
         if record is not None and record.txn_number >= number:
             if not ids or record.txn_number > number or self.was_committed(lsid, number):

@@ -446,9 +446,8 @@ def test_a_retry_after_a_move_to_the_engine_is_refused(mixed, name):
     command |= {"lsid": {"id": Binary.from_uuid(uuid4())}}
 
     def attempt(router, number):
-        with ExactClient(split_address(router)[1]) as client:
-            reply = decode(client.exchange(db, command | {"txnNumber": Int64(number)}))
-        return reply.get("writeErrors", [reply])[0].get("code"), mixed.one[db].c.find_one()["n"]
+        code = _retried(split_address(router)[1], db, command, number)
+        return code, mixed.one[db].c.find_one()["n"]
 
     first, second = mixed.cluster.routers
     assert attempt(first, 1) == (None, 1)
@@ -457,6 +456,62 @@ def test_a_retry_after_a_move_to_the_engine_is_refused(mixed, name):
     assert attempt(second, 2) == (None, 2)
     assert attempt(first, 2) == (None if mixed.is_set else 217, 2)
     mixed.one.drop_database(db)
+
+
+def _retried(port, db, command, number):
+    with ExactClient(port) as client:
+        reply = decode(client.exchange(db, command | {"txnNumber": Int64(number)}))
+    return reply.get("writeErrors", [reply])[0].get("code")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["update", "findAndModify", "insert"])
+def test_a_retry_after_a_move_from_the_engine_is_refused(mixed, name):
+    db, add = f"returned{name}", {"$inc": {"n": 1}}
+    mixed.one.admin.command("enableSharding", db, primaryShard="far")
+    mixed.one[db].c.insert_one({"n": 0})
+    command = {name: "c", "lsid": {"id": Binary.from_uuid(uuid4())}} | {
+        "update": {"updates": [{"q": {}, "u": add}]},
+        "findAndModify": {"update": add},
+        "insert": {"documents": [{"n": 1}, {"n": 0}]},
+    }[name]
+
+    def attempt(router, number):
+        code = _retried(split_address(router)[1], db, command, number)
+        return code, sum(one["n"] for one in mixed.one[db].c.find())
+
+    first, second = mixed.cluster.routers
+    assert attempt(first, 1) == (None, 1)
+    mixed.move(db, "shard0")
+    assert [attempt(first, 1), attempt(second, 1)] == [(217, 1)] * 2
+    assert [attempt(second, 2), attempt(first, 2)] == [(None, 2)] * 2
+    mixed.one.drop_database(db)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_set", [False, True])
+@pytest.mark.parametrize("target", ["shard0", "other"])
+def test_a_users_retry_is_refused_wherever_the_database_moves(tmp_path, is_set, target):
+    with ExitStack() as stack:
+        server = stack.enter_context(Server.up(tmp_path, "--auth"))
+        with MongoClient(server.uri) as client:
+            client.admin.command("createUser", "ada", pwd="p", roles=["root"])
+        client = stack.enter_context(MongoClient(server.uri, username="ada", password="p"))
+        for name in ("far", "other"):
+            far = stack.enter_context(ReplicaSet(1) if is_set and name == "far" else Standalone())
+            set_name = far.client().admin.command("hello").get("setName")
+            host = "/".join(filter(None, [set_name, far.members[0]]))
+            client.admin.command("addShard", host, name=name, foreign=True)
+        client.admin.command("enableSharding", "shop", primaryShard="far")
+        client.shop.c.insert_one({"n": 0})
+        add = {"update": "c", "updates": [{"q": {}, "u": {"$inc": {"n": 1}}}]}
+        with client.start_session() as session:
+            client.shop.command(add | {"txnNumber": Int64(50)}, session=session)
+            client.admin.command("movePrimary", "shop", to=target)
+            retry = add | {"txnNumber": Int64(50)}
+            assert code_of(client.shop.command, retry, session=session) == 217
+            client.shop.command(add | {"txnNumber": Int64(51)}, session=session)
+        assert client.shop.c.find_one()["n"] == 2
 
 
 @pytest.mark.long
