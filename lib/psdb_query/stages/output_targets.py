@@ -141,8 +141,7 @@ class MergeTarget(Struct, frozen=True):
         elif self.pipeline is not None:
             update = self.pipeline
             outer = {name: env[name] for name in self.outer if env[name] is not MISSING}
-            constants = {name: outer[name] for name in outer if name not in self.let}
-            constants |= {**variables, "new": doc}
+            constants = {**outer, **variables, "new": doc}  # a missing value hides no outer one
         return MergeStatement(
             "update",
             doc,
