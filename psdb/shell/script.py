@@ -44,6 +44,8 @@ _POSSIBLE_END: Final = re.compile(r"[;}]|(?<![,(\[{])(?:\n|(?<!:)/(?=/))")
 _CLAUSE: Final = re.compile(r"(?:catch|else|finally|in|instanceof)(?![\w$])")
 _WORD: Final = re.compile(r"""[\w$"']""")
 _DECLARATION: Final = re.compile(r"(?:const|let)(?=\s*[\[{]|\s+[\w$])")
+_DECLARED: Final = re.compile(r"(?:const|let|var)\s+([\w$]+)")
+_HANDLED: Final = re.compile(r"([\w$]+)\s*\.(?:catch|finally|then)\(")
 _CLASS: Final = re.compile(r"class\s+([\w$]+)")
 _FUNCTION: Final = re.compile(r"(?:async\s+)?function\b")
 _ASSIGNMENT: Final = re.compile(r"[\w$.]+(?:\[.*?\][\w$.]*)?\s*(?:\?\?|\|\|)?=(?![=>])")
@@ -136,9 +138,14 @@ def translate(
             code = _command_code(command[1], text[start:end])
         else:
             end = _statement_end(text, start)
+            if has_handler := _has_handler(text, start, skip_space(text, end)):
+                end = _statement_end(text, skip_space(text, end))
             _check(name, line, text[start:end], outcome)
             is_last = not is_part and skip_space(text, end) == len(text)
-            code = _statement_code(text[start:end], is_last=is_last)
+            code = (
+                _statement_code(text[start:end], is_last=is_last)
+                + ";__shell.showResult()" * has_handler
+            )
         parts.append("\n" * newlines)
         if code != ";" and not _FUNCTION.match(text, start):
             if marker is not None:
@@ -247,6 +254,12 @@ def _possible_ends(text: str, start: int) -> Iterator[tuple[int, int]]:
             )
         if is_possible and not _CLAUSE.match(text, following):
             yield end, following
+
+
+def _has_handler(text: str, start: int, following: int) -> bool:
+    """Return whether two statements are one step, as in `var p = f(); p.then(g)`."""
+    declared, handled = _DECLARED.match(text, start), _HANDLED.match(text, following)
+    return bool(declared and handled and declared[1] == handled[1])
 
 
 def _ends_in_comment(code: str) -> bool:

@@ -14,18 +14,20 @@ from __future__ import annotations
 
 import re
 from bisect import bisect
-from itertools import pairwise, takewhile
+from itertools import groupby, pairwise, takewhile
 from typing import Final, NamedTuple
 
 from psdb.shell.tokens import END, NAME, STRING, Token, arrow_end, chain_end, statements
 
 # A use has the state of a function after a call, for each state of that function's own caller.
-# As in `api/promises.js`, 0 continues, 1 waits for the result, and 2 ends without it.
+# As in `api/promises.js`, 0 continues, 1 waits for the result, and 2 ends without it. A final
+# `=` means that the caller first stores the result, which a timer could see to be missing.
 _AWAITED, _RETURNED, _LAST, _UNKNOWN = "111", "012", "002", "000"
 _HEADS: Final = ("await", "extends", "catch", "for", "if", "switch", "while", "with")
 _NO_EXPRESSIONS: Final = ("break", "class", "const", "continue", "do", "let", "throw", "var")
 _BEFORE_RESULT: Final = ("?", ":", "&&", "||", "??", "=", ",")
 _COMBINATOR: Final = re.compile(r"Promise\.(?:all|allSettled|any|race|resolve)\(")
+_EXECUTOR: Final = re.compile(r"\((?:\s|\(|function\b)*([\w$]+)")
 _NO_EFFECT: Final = rf"await|const|let|return|try|var|[\w$.]+\s*[=(]|(?:{STRING})\s*[,+]|[\s\[{{]"
 
 
@@ -43,6 +45,7 @@ class Analysis:
 
     def __init__(self, code: str, tokens: list[Token], *, is_top_level: bool) -> None:
         self._code, self._uses, self.edits = code, dict[int, tuple[Token, str]](), list[Edit]()
+        self._resolvers = list[tuple[str, Token]]()  # each with the arguments of `new Promise`
         self._tokens(tokens, is_async=False)
         self._block(tokens if is_top_level else [], {""}, is_top_level=True)
         for call, use in (pair for pair in self._uses.values() if pair[0].text == "("):
@@ -58,6 +61,8 @@ class Analysis:
             before, after, known = tokens[at - 1], tokens[at + 1], len(self._uses)
             if token.start < end:
                 continue
+            if before.text == "Promise" and (found := _EXECUTOR.match(self._code, token.start)):
+                self._resolvers.append((found[1], token))
             is_arrow = after.text == "=>"
             is_head = is_arrow or (token.text + after.text == "({" and before.text not in _HEADS)
             self._tokens(token.children, is_async=is_async and not is_head)
@@ -115,6 +120,7 @@ class Analysis:
     def _expression(self, siblings: list[Token], use: str) -> None:
         """Note the operands whose value is that of an expression."""
         tokens = [*takewhile(lambda one: one.text != "=>", siblings), END]
+        use += "=" * any(one.text.endswith("=") for one in tokens)
         stops = [at for at, one in enumerate(tokens) if one is END or one.text in _BEFORE_RESULT]
         for start, end in pairwise([-1, *stops]):
             is_result = tokens[end].text == ":" or end == len(siblings)
@@ -130,17 +136,23 @@ class Analysis:
         if len(tokens) == 1 and last.text == "(":
             self._expression(last.children, use)
         elif texts[-3:] in ([".", "catch", "("], [".", "finally", "("], [".", "then", "("]):
-            handler = [*takewhile(lambda one: one.text not in ("=>", "{"), last.children)]
-            calls = {a.text for a, b in pairwise(handler) if _is_call(a, b)}
-            if calls <= {"async", "bind", "function"}:  # any other call would run at once
+            arguments = groupby(last.children, lambda one: one.text == ",")
+            if not any(_has_call([*one]) for _, one in arguments):
                 self._operand(tokens[:-3], use if texts[-2] == "catch" else use.replace("2", "1"))
         elif _COMBINATOR.fullmatch("".join(texts)):
             parts = last.children
             parts = parts[0].children if len(parts) == 1 and parts[0].text == "[" else parts
             if all(one.text != "," for one in parts[:-1]):  # another promise could end the wait
                 self._expression([one for one in parts if one.text != ","], use)
+        elif texts[1:] == ["("] and use[2] == "2" and self._is_resolver(tokens[0]):
+            self._expression(last.children, "001=")
         elif len(tokens) == 1 or _is_call(tokens[-2], last):
             self._note(last, use)
+
+    def _is_resolver(self, name: Token) -> bool:
+        return any(
+            text == name.text and one.start < name.end < one.end for text, one in self._resolvers
+        )
 
 
 def _parts(statement: list[Token], ends: set[str]) -> list[tuple[list[Token], set[str]]]:
@@ -157,6 +169,15 @@ def _parts(statement: list[Token], ends: set[str]) -> list[tuple[list[Token], se
         (statement[start + 1 + (texts[start] in _HEADS and texts[start + 1] == "(") : end], ends)
         for start, end in pairwise([*starts, len(texts)])
     ]
+
+
+def _has_call(argument: list[Token]) -> bool:
+    """Return whether evaluating an argument runs a function."""
+    head = [*takewhile(lambda one: one.text not in ("=>", "{"), argument)]
+    calls = {
+        a.text for a, b in pairwise(head) if _is_call(a, b) or a.text == "new" or b.text == "`"
+    }
+    return argument[0].text not in ("async", "function") and not calls <= {"bind"}
 
 
 def _is_call(before: Token, token: Token) -> bool:

@@ -66,20 +66,29 @@ const isAwaited = () => !running.steps || (running.showsEach && !running.sharesL
 const isOver = () => !running.steps && running.lastState === ENDS;
 const settle = (value) => promises.settle(value, !isOver());
 
+// Give code its own range of lines, and return it with the padding that puts it there.
+function place(program, code) {
+  programs.push(Object.assign(program, { offset: nextLine, lines: code.split("\n"), uses: {} }));
+  nextLine += program.lines.length;
+  return "\n".repeat(program.offset) + code;
+}
+
+function instrumented(text) {
+  const code = host.call("instrument", { code: text });
+  return code.includes("/*use ") ? place({ name: "eval", firstLine: 1 }, code) : code;
+}
+
 function evaluate(program, display, showsEach, lastState) {
   const { name, code, first_line: firstLine, path, steps } = program;
   const outer = running;
   const { __dirname, __filename } = globalThis;
-  running = { name, display, showsEach, firstLine, offset: nextLine, line: firstLine, path };
-  Object.assign(running, { steps, lastState, lines: code.split("\n"), uses: {} });
-  programs.push(running);
+  running = { name, display, showsEach, firstLine, line: firstLine, path, steps, lastState };
   noteRegExpReads(code);
-  nextLine += running.lines.length;
   if (path) Object.assign(globalThis, { __dirname: path[0], __filename: path[1] });
   try {
     // The inner `eval` is direct, and its declarations are still global. The constant spares
     // each instrumented test a search of the scope.
-    const text = stringify("\n".repeat(running.offset) + code);
+    const text = stringify(place(running, code));
     const value = globalEval(`with (__shell.scope) { const { __shell } = this; eval(${text}) }`);
     settle(running.result);
     return settle(value);
@@ -105,7 +114,7 @@ Object.defineProperty(globalThis, "__shell", {
     has: (name) => Object.hasOwn(globalThis, name),
     constructorOf: (value) => (value === Promise ? promises.Promise : value),
     defers: promises.defers,
-    instrumented: (code) => (typeof code === "string" ? host.call("instrument", { code }) : code),
+    instrumented: (code) => (typeof code === "string" ? instrumented(code) : code),
     none: [],
     scope: bareNameScope(),
     searched,
@@ -118,6 +127,8 @@ Object.defineProperty(globalThis, "__shell", {
     set result(value) {
       running.result = value;
     },
+
+    showResult: () => __shell.value(running.result),
 
     at(line, sharesLine) {
       if (isAwaited()) running.result = void settle(running.result);
@@ -163,7 +174,7 @@ exports.calls = (error) =>
     });
 
 // QuickJS counts a column in bytes.
-const useAt = (line = "", at) => /^[\w.]*\/\*use (\d+)|/.exec(toUtf8(line).slice(at))[1] ?? "";
+const useAt = (line = "", at) => /^[\w.]*\/\*use (\d+=?)|/.exec(toUtf8(line).slice(at))[1] ?? "";
 
 function locate(error) {
   const { program, line } = exports.calls(Object(error)).find((call) => call.program) ?? {};

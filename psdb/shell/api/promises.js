@@ -74,12 +74,13 @@ const calling = (state, callee, ...parts) => within({ state }, callee, ...parts)
 const stateOfJob = () => (awaited.size ? WAITS : ENDS);
 
 // Return the state of the innermost of these calls. It follows from the `use` that `sleeps.py` has
-// found for that call, and from the state of the next one.
-function stateOf(calls) {
+// found for that call, and from the state of the next one. A task whose result is stored is open.
+function stateOf(calls, task = {}) {
   const { name, isNative, program, use } = calls.next().value ?? {};
   const { isJob, state } = innermost("state");
-  if (use) return +use[name === "<eval>" ? state : stateOf(calls)];
-  if (isNative && ["apply", "call"].includes(name)) return stateOf(calls);
+  task.isOpen ||= use?.endsWith("=");
+  if (use) return +use[name === "<eval>" ? state : stateOf(calls, task)];
+  if (isNative && ["apply", "call"].includes(name)) return stateOf(calls, task);
   return program || name !== "within" ? BUSY : isJob ? stateOfJob() : state;
 }
 
@@ -92,7 +93,7 @@ exports.runLoaded = (run) =>
 // Until the call returns, only the promises that are created meanwhile can count as unhandled.
 // `depth` counts the functions between this one and that caller.
 function runTask(depth, task, parts, frame = {}) {
-  frame.state = stateOf(require("main").calls().drop(depth + 1));
+  frame.state = stateOf(require("main").calls().drop(depth + 1), frame);
   frame.due ??= frame.state === BUSY ? -Infinity : Infinity;
   Object.assign(frame, { firstPromise: promiseCount, firstRejection: rejections.length });
   return watch(within(frame, task, ...parts));
@@ -210,7 +211,7 @@ function overlappingSleep() {
 
 exports.sleep = (milliseconds) => {
   const frame = exports.setTimeout(() => (frame.outcome = {}), milliseconds);
-  // Any earlier timer may settle the promise that an open frame waits for.
+  // Any earlier timer may settle the promise that an open frame waits for, or miss its result.
   const mayBeSettled = frames.some((one) => one.isOpen) && nextTimer() !== frame;
   if (mayBeSettled || delaysCaller(frame.due)) throw overlappingSleep();
   block(frame, overlappingSleep);

@@ -162,6 +162,18 @@ def test_a_drop_does_not_overtake_a_copy(virtual, text, is_piped):
             ),
             "inner",
         ),
+        *(
+            (f"const f = async () => {{ inner(9); DROP }}, g = () => {{ COPY }}; {rest}", "inner")
+            for rest in (
+                "f().then(() => {}, g())",
+                "f().then(g``)",
+                "f().then(new function () { g() })",
+                "var p = f(); p.then(g())",
+                "var job; setTimeout(() => job && g(), 5); job = f()",
+                "new Promise((go, fail) => { setTimeout(fail, 5); go(f()) })",
+                "(go => { new Promise(go => go()); go(f()) })(g)",
+            )
+        ),
         ("new Promise(go => { go(); sleep(9); DROP }).then(() => COPY)", "the function that"),
     ],
 )
@@ -178,6 +190,11 @@ def test_the_result_of_a_line_or_a_loaded_file_is_awaited(virtual, tmp_path, sta
     assert virtual.run(f"{SLOW_COPY}{start}\n{DROP}", is_piped=True) == ["copy", "drop"]
     (tmp_path / "copy.js").write_text(f"{SLOW_COPY}{start}\nvar isStarted = true")
     assert virtual.run(f"load({json.dumps(str(tmp_path / 'copy.js'))}); {DROP}") == ["copy", "drop"]
+
+
+def test_a_pipe_shows_the_result_of_a_stored_promise(ours, capsys):
+    ours.run(f"{PRELUDE}const f = async () => inner(1)\nlet p = f()\np.then(n => [n])\nprint(2)")
+    assert capsys.readouterr().out.replace(" ", "").split() == ["[1]", "2"]
 
 
 def test_a_sleep_does_not_delay_a_line_that_waits(virtual):
