@@ -194,6 +194,12 @@ def test_merge_does_not_read_its_own_writes(own: Any) -> None:
     assert merge({"$unset": "_id"}) == sorted(bosses * 2)
 
 
+def test_a_missing_variable_of_merge_hides_no_outer_one(own: Any) -> None:
+    update = {"let": {"n": "$absent"}, "whenMatched": [{"$set": {"pay": "$$n"}}]}
+    own.aggregate([{"$merge": {"into": "c", **update}}], let={"n": 5})
+    assert own.distinct("pay") == [5]
+
+
 @pytest.mark.parametrize(
     "last",
     [
