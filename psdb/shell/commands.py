@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
@@ -115,10 +116,8 @@ class Session:
 
     def confirm(self, question: str) -> bool:
         """Ask a yes-or-no question. In a script, the answer is always yes."""
-        return not self.is_interactive or input(f"{question} [y/N] ").strip().lower() in (
-            "y",
-            "yes",
-        )
+        answer = input(f"{question} [y/N] ") if self.is_interactive else "yes"
+        return answer.strip().lower() in ("y", "yes")
 
     def close(self) -> None:
         for connection in self.connections:
@@ -215,7 +214,7 @@ def it(session: Session, _text: str) -> Iterator[str]:
 
 def insert(session: Session, text: str) -> Iterator[str]:
     """Insert a document or an array of documents."""
-    value = _value(text)
+    value = parse(text)
     rows = value if isinstance(value, list) else [value]
     if not rows or not all(isinstance(row, dict) for row in rows):
         raise UsageError('expected a document: insert {name: "lamp", price: 12}')
@@ -237,9 +236,7 @@ def read(session: Session, text: str) -> Iterator[str]:
 
 def query(session: Session, text: str) -> Iterator[str]:
     """Show the documents that match a filter or lambda (default: all)."""
-    query_filter = (
-        compile_filter(text) if text.startswith("lambda") else _value(text) if text else {}
-    )
+    query_filter = compile_filter(text) if text.startswith("lambda") else parse(text or "{}")
     if not isinstance(query_filter, dict):
         raise UsageError('expected a lambda or a filter: query lambda d: d["price"] < 20')
     rows = session.documents.find(query_filter)
@@ -251,7 +248,7 @@ def query(session: Session, text: str) -> Iterator[str]:
 def update(session: Session, text: str) -> Iterator[str]:
     """Update fields of the document with the given _id."""
     key, brace, rest = text.partition("{")
-    changes = _value(brace + rest) if brace else None
+    changes = parse(brace + rest) if brace else None
     if not isinstance(changes, dict) or not changes:
         raise UsageError("expected an _id and fields: update 5 {price: 10}")
     document_id, _document = _by_id(session, key.strip())
@@ -269,7 +266,9 @@ def delete_doc(session: Session, text: str) -> Iterator[str]:
 
 def clear(session: Session, text: str) -> Iterator[str]:
     """Delete all documents in the current collection."""
-    _refuse_argument(text, "clear empties the current collection, which `use NAME` selects")
+    if skip_space(text, 0) < len(text):
+        advice = "clear empties the current collection, which `use NAME` selects"
+        raise UsageError(f"expected no argument: {advice}")
     count = session.documents.estimated_document_count()
     if session.confirm(f"delete all {count} documents of {session.documents.full_name}?"):
         yield f"deleted {session.documents.delete_many({}).deleted_count}"
@@ -319,31 +318,16 @@ COMMANDS: Final[dict[str, Command]] = {
 }
 
 
-def _refuse_argument(text: str, advice: str) -> None:
-    if skip_space(text, 0) < len(text):
-        raise UsageError(f"expected no argument: {advice}")
-
-
-def _value(text: str) -> Any:
-    try:
-        return parse(text)
-    except NotationError as error:
-        raise UsageError(str(error)) from None
-
-
 def _by_id(session: Session, text: str) -> tuple[Any, Document]:
     """Find a document by `_id`, trying the text as a value, an ObjectId and a plain string."""
     if not text:
         raise UsageError("expected an _id")
     keys: list[Any] = []
     for read_as in (parse, ObjectId, str):
-        try:
+        with suppress(InvalidId, NotationError):
             keys.append(read_as(text))
-        except InvalidId, NotationError:
-            continue
     for key in keys:
-        document = session.documents.find_one({"_id": key})
-        if document is not None:
+        if (document := session.documents.find_one({"_id": key})) is not None:
             return key, document
     raise UsageError(f"{session.documents.full_name} has no document with the _id {text}")
 

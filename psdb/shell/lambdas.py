@@ -73,30 +73,22 @@ class _Compiler:
 
     def condition(self, node: ast.expr) -> Document:
         """Compile an expression that is used as a Boolean."""
-        if isinstance(node, ast.BoolOp):
-            operator = "$and" if isinstance(node.op, ast.And) else "$or"
-            return {operator: [self.condition(operand) for operand in node.values]}
-        if isinstance(node, ast.UnaryOp) and isinstance(node.op, ast.Not):
-            return {"$nor": [self.condition(node.operand)]}
-        if isinstance(node, ast.Compare):
-            sides = [node.left, *node.comparators]
-            result = [
-                self._compare(left, operator, right)
-                for left, operator, right in zip(sides, node.ops, sides[1:], strict=False)
-            ]
-            return result[0] if len(result) == 1 else {"$and": result}
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
-            pattern = _PATTERNS.get(node.func.attr)
-            path = self._path(node.func.value)
-            if pattern is not None and path and len(node.args) == 1:
-                text = self._constant(node.args[0])
-                if isinstance(text, str):
-                    return {path: {"$regex": pattern.format(re.escape(text))}}
-        path = self._path(node)
-        if path:
-            return {path: {"$nin": _FALSY}}
-        if isinstance(node, ast.Constant) and isinstance(node.value, bool):
-            return {} if node.value else {"$nor": [{}]}
+        match node:
+            case ast.BoolOp(operator, values):
+                name = "$and" if isinstance(operator, ast.And) else "$or"
+                return {name: list(map(self.condition, values))}
+            case ast.UnaryOp(ast.Not(), operand):
+                return {"$nor": [self.condition(operand)]}
+            case ast.Compare(left, operators, others):
+                result = list(map(self._compare, [left, *others], operators, others))
+                return result[0] if len(result) == 1 else {"$and": result}
+            case ast.Call(ast.Attribute(owner, method), [argument]) if method in _PATTERNS:
+                if (path := self._path(owner)) and type(text := self._constant(argument)) is str:
+                    return {path: {"$regex": _PATTERNS[method].format(re.escape(text))}}
+            case ast.Constant(bool(value)):
+                return {} if value else {"$nor": [{}]}
+            case _ if path := self._path(node):
+                return {path: {"$nin": _FALSY}}
         raise self._unsupported(node)
 
     def _compare(self, left: ast.expr, operator: ast.cmpop, right: ast.expr) -> Document:
@@ -108,20 +100,17 @@ class _Compiler:
             left, right, name = right, left, _MIRRORED.get(name, name)
         if self._is_constant(right):
             value = self._constant(right)
-            path = self._path(left)
-            if path:
+            if path := self._path(left):
                 return {path: {name: value}}
-            len_path = self._len_path(left)
-            if len_path and name == "$eq":
-                return {len_path: {"$size": value}}
+            if name == "$eq" and (path := self._len_path(left)):
+                return {path: {"$size": value}}
         return self._expression(name, left, right)
 
     def _contains(self, left: ast.expr, right: ast.expr) -> Document:
         """Compile `left in right`."""
         if isinstance(right, ast.Name) and right.id == self._name:
             return {str(self._constant(left)): {"$exists": True}}
-        path = self._path(left)
-        if path:
+        if path := self._path(left):
             values = self._constant(right)
             if not isinstance(values, list | tuple):
                 raise self._unsupported(right)
@@ -142,15 +131,13 @@ class _Compiler:
         return {"$and": [*present, {"$expr": {name: operands}}]}
 
     def _computed(self, node: ast.expr, paths: list[str]) -> Any:
-        path = self._path(node)
-        if path:
+        if path := self._path(node):
             paths.append(path)
             return f"${path}"
-        len_path = self._len_path(node)
-        if len_path:
-            paths.append(len_path)
-            size = {"$size": f"${len_path}"}
-            return {"$cond": [{"$isArray": f"${len_path}"}, size, {"$strLenCP": f"${len_path}"}]}
+        if path := self._len_path(node):
+            paths.append(path)
+            field = f"${path}"
+            return {"$cond": [{"$isArray": field}, {"$size": field}, {"$strLenCP": field}]}
         if isinstance(node, ast.BinOp) and type(node.op) in _ARITHMETIC:
             sides = [self._computed(side, paths) for side in (node.left, node.right)]
             return {_ARITHMETIC[type(node.op)]: sides}
@@ -158,30 +145,23 @@ class _Compiler:
 
     def _len_path(self, node: ast.expr) -> str:
         """Return the field path in `len(path)`, or "" for any other expression."""
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and len(node.args) == 1:
-            return self._path(node.args[0]) if node.func.id == "len" else ""
+        match node:
+            case ast.Call(ast.Name("len"), [argument]):
+                return self._path(argument)
         return ""
 
     def _path(self, node: ast.expr) -> str:
         """Return the dotted path of `d["a"]["b"]`, `d.a.b` or `d.get("a")`, else ""."""
-        if isinstance(node, ast.Call):
-            is_get = isinstance(node.func, ast.Attribute) and node.func.attr == "get"
-            if not is_get or len(node.args) != 1 or node.keywords:
+        match node:
+            case ast.Call(ast.Attribute(outer, "get"), [key], []) | ast.Subscript(outer, key):
+                part = self._part(key)
+            case ast.Attribute(outer, attribute):
+                part = attribute
+            case _:
                 return ""
-            assert isinstance(node.func, ast.Attribute)
-            outer, part = node.func.value, self._part(node.args[0])
-        elif isinstance(node, ast.Subscript):
-            outer, part = node.value, self._part(node.slice)
-        elif isinstance(node, ast.Attribute):
-            outer, part = node.value, node.attr
-        else:
-            return ""
-        if not part:
-            return ""
         if isinstance(outer, ast.Name):
             return part if outer.id == self._name else ""
-        before = self._path(outer)
-        return f"{before}.{part}" if before else ""
+        return f"{before}.{part}" if part and (before := self._path(outer)) else ""
 
     @staticmethod
     def _part(node: ast.expr) -> str:
@@ -199,11 +179,10 @@ class _Compiler:
 
     def _constant(self, node: ast.expr) -> Any:
         """Evaluate a literal, or an `ObjectId` or `datetime` call with literal arguments."""
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
-            make = _CONSTRUCTORS.get(node.func.id)
-            if make is not None and not node.keywords:
+        match node:
+            case ast.Call(ast.Name(name), arguments, []) if name in _CONSTRUCTORS:
                 try:
-                    return make(*map(self._constant, node.args))
+                    return _CONSTRUCTORS[name](*map(self._constant, arguments))
                 except (BSONError, OverflowError, TypeError, ValueError) as error:
                     raise LambdaError(f"{ast.unparse(node)}: {error}") from None
         try:
