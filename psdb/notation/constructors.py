@@ -58,10 +58,10 @@ def _date(parse: Callable[[str], int], *parts: Any) -> datetime | DatetimeMS:
         return DatetimeMS(count)
 
 
-def _iso_date(*parts: Any) -> datetime | DatetimeMS:
+def _iso_date(*parts: Any, carries: bool) -> datetime | DatetimeMS:
     if len(parts) > 1:
         raise TypeError
-    return _date(partial(dates.parse_iso, carries=False), *parts)
+    return _date(partial(dates.parse_iso, carries=carries), *parts)
 
 
 def _binary(data: bytes, subtype: int = 0) -> bytes:
@@ -117,7 +117,17 @@ def _object_id(value: Any = None) -> ObjectId:
     return ObjectId(value)
 
 
-_DATE_USAGE: Final = '("2026-01-31T12:00:00Z")'
+def _date_readers(*, carries: bool) -> dict[str, Constructor]:
+    parse, usage = partial(dates.parse, carries=carries), '("2026-01-31T12:00:00Z")'
+    return {
+        "Date": Constructor(partial(_date, parse), usage),
+        "Date.parse": Constructor(parse, '("2026-01-31")'),
+        "ISODate": Constructor(partial(_iso_date, carries=carries), usage),
+    }
+
+
+CHECKED_DATES: Final = _date_readers(carries=False)
+"""The constructors that read a date, in a form that refuses a day beyond its month's last."""
 _DECIMAL: Final = Constructor(lambda text: Decimal128(str(text)), '("1.50")')
 _INT: Final = Constructor(lambda number=0: int(number), "(5)")
 _LONG: Final = Constructor(_long, '("5")')
@@ -125,6 +135,7 @@ _NUMBERS: Final = Constructor(lambda values: list(values), "([1, 2])")  # noqa: 
 _OBJECT_ID: Final = Constructor(_object_id, '("…"), with 24 hexadecimal digits')
 _REGEX: Final = Constructor(lambda pattern, options="": Regex(pattern, options), '("^a", "i")')
 CONSTRUCTORS: Final[dict[str, Constructor]] = {
+    **_date_readers(carries=True),
     "BSONRegExp": _REGEX,
     "BSONSymbol": Constructor(str.__str__, '("name")'),  # a symbol equals its string
     "BinData": Constructor(lambda subtype, text: _from_base64(text, subtype), '(0, "YQ==")'),
@@ -144,17 +155,14 @@ CONSTRUCTORS: Final[dict[str, Constructor]] = {
     "Boolean": Constructor(bool, "(true)"),
     "Code": Constructor(lambda text, scope=None: Code(text, scope), '("f()")'),
     "DBRef": Constructor(_db_ref, '("users", 1)'),
-    "Date": Constructor(partial(_date, dates.parse), _DATE_USAGE),
     "Date.UTC": Constructor(dates.utc, "(2026, 0, 31)"),
     "Date.now": Constructor(_now, "()"),
-    "Date.parse": Constructor(dates.parse, '("2026-01-31")'),
     "Decimal128": _DECIMAL,
     "Double": Constructor(float, "(1.5)"),
     "Float32Array": _NUMBERS,
     "HexData": Constructor(
         lambda subtype, text: _binary(bytes.fromhex(text), subtype), '(0, "00ff")'
     ),
-    "ISODate": Constructor(_iso_date, _DATE_USAGE),
     "Int32": _INT,
     "Int8Array": _NUMBERS,
     "Long": _LONG,

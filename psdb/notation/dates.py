@@ -1,7 +1,7 @@
 """JavaScript's dates, as milliseconds since 1970. Each function gives mongosh's value, or raises.
 
 mongosh finds a date in almost any text, and so must a script. A date in a data file or a command
-must have one of the layouts below, so that no part of it is ignored, and a day that its month has.
+must have one of the layouts below, so that no part of it is ignored.
 """
 
 from __future__ import annotations
@@ -94,17 +94,17 @@ def parse_any(text: str) -> int:
     return time
 
 
-def parse(text: str) -> int:
-    """Like `parse_any`, for the usual layouts only."""
+def parse(text: str, *, carries: bool = True) -> int:
+    """Like `parse_any`, for the usual layouts only. See `parse_iso` for `carries`."""
     layouts = (_STANDARD, *_INFORMAL)
     if any(re.fullmatch(layout, text, re.ASCII | re.IGNORECASE) for layout in layouts):
         with suppress(InvalidDateError):
-            return _parse_existing(text)
+            return (parse_any if carries else _parse_existing)(text)
     raise _unreadable(text)
 
 
 def _parse_existing(text: str) -> int:
-    """Like `parse_any`, which takes 31 February for a day in March."""
+    """Like `parse_any`, but refuse 31 February, which that takes for a day in March."""
     year, month, day, *_ = fields_of(text)
     if day > (days := monthrange(2000 + year % 400, month)[1]):
         raise ValueError(f"the date does not exist: month {month} of {year} has {days} days")

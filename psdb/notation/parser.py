@@ -25,7 +25,13 @@ from bson.errors import BSONError
 from bson.int64 import Int64
 from bson.regex import Regex
 
-from psdb.notation.constructors import ARGUMENT_ERRORS, CONSTRUCTORS, Constructor, milliseconds
+from psdb.notation.constructors import (
+    ARGUMENT_ERRORS,
+    CHECKED_DATES,
+    CONSTRUCTORS,
+    Constructor,
+    milliseconds,
+)
 from psdb.terminal.errors import CommandError
 
 DEPTH_MAX: Final = 100
@@ -70,15 +76,17 @@ _FLAGS: Final = frozenset("gilmsux")
 _OPERANDS: Final = frozenset({datetime, DatetimeMS, float, int, Int64, str})
 
 
-class OldForms(Flag):
-    """The forms of old exports that a text may use. Each has another meaning in mongosh."""
+class Dialect(Flag):
+    """The ways in which a text is read differently than in mongosh."""
 
-    NONE = 0
-    DATE = auto()
+    MONGOSH = 0
+    OLD_DATE = auto()
     """`Date(5)` is a date, although it lacks `new`."""
-    REGEX = auto()
+    OLD_REGEX = auto()
     """`{$regex: …, $options: …}` is a value. In a filter it must remain an operator."""
-    ALL = DATE | REGEX
+    OLD_EXPORT = OLD_DATE | OLD_REGEX
+    EXISTING_DAYS = auto()
+    """The text of a date must have a day of its month. mongosh takes 31 February for 2 March."""
 
 
 class NotationError(CommandError, ValueError):
@@ -90,9 +98,9 @@ class NotationError(CommandError, ValueError):
         self.position = position
 
 
-def parse(text: str, forms: OldForms = OldForms.NONE) -> Any:
+def parse(text: str, dialect: Dialect = Dialect.MONGOSH) -> Any:
     """Parse one value. Raises NotationError if the text is invalid."""
-    parser = Parser(text, forms=forms)
+    parser = Parser(text, dialect=dialect)
     value = parser.value(0)
     parser.skip()
     if parser.position < len(text):
@@ -112,8 +120,8 @@ class Parser:
     }
     constructors: ClassVar[dict[str, Constructor]] = CONSTRUCTORS
 
-    def __init__(self, text: str, position: int = 0, *, forms: OldForms = OldForms.NONE) -> None:
-        self._text, self._forms = text, forms
+    def __init__(self, text: str, position: int = 0, *, dialect: Dialect = Dialect.MONGOSH) -> None:
+        self._text, self._dialect = text, dialect
         self.position = position
 
     def fail(self, message: str) -> NoReturn:
@@ -252,7 +260,7 @@ class Parser:
         if "$regex" in document:
             # PyMongo would discard other fields, and the options that it does not know.
             is_whole = document.keys() <= {"$regex", "$options"}
-            is_value = is_whole and OldForms.REGEX in self._forms
+            is_value = is_whole and Dialect.OLD_REGEX in self._dialect
             if not (is_value and set(document.get("$options", "")) <= _FLAGS):
                 return document
         return json_util.object_hook(document, _EXTENDED)
@@ -331,9 +339,10 @@ class Parser:
             arguments = []
         else:
             self.fail(f"expected ( after {name}")
-        if name == "Date" and not (is_new or (OldForms.DATE in self._forms and arguments)):
+        if name == "Date" and not (is_new or (Dialect.OLD_DATE in self._dialect and arguments)):
             self.fail("without new, Date() is the current time as a string; write new Date(…)")
-        make, usage = self.constructors[name]
+        is_checked = Dialect.EXISTING_DAYS in self._dialect and name in CHECKED_DATES
+        make, usage = (CHECKED_DATES if is_checked else self.constructors)[name]
         try:
             return make(*arguments)
         except ARGUMENT_ERRORS:

@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
+from decimal import Decimal
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
@@ -104,8 +105,18 @@ def _read_as_any(others: list[Any], text: str) -> Any:
     examples = {_type_of(value): value for value in others}
     for kind, _ in Counter(map(_type_of, others)).most_common():
         with suppress(BadRequestError):
-            return _read_as(examples[kind], text)
+            if not _alters(value := _read_as(examples[kind], text), text):
+                return value
     return MISSING
+
+
+def _alters(value: Any, text: str) -> bool:
+    """Return whether a number lacks a part of its text, such as the sign of `+4930` or a digit."""
+    if type(value) not in _NUMBER_TYPES or _NOTATION.match(text):
+        return False
+    if not _NUMBER.fullmatch(text):
+        return True
+    return type(value) is float and Decimal(repr(value)) != Decimal(text)
 
 
 def _read_as(stored: Any, text: str) -> Any:

@@ -18,7 +18,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 
 from psdb.dashboard.errors import BadRequestError
-from psdb.notation.parser import OldForms
+from psdb.notation.parser import Dialect
 from psdb.transfer.extended_json.values import JsonSyntaxError, parse_either
 from psdb.transfer.extended_json.writer import to_json
 from psdb_base.encoding import bson_codec
@@ -128,7 +128,7 @@ def _parse(text: str, prefix: str, suffix: str) -> bytes:
     whole = prefix + text + suffix
     start = len(whole) - len(whole.lstrip())
     try:
-        return parse_either(whole, start, OldForms.REGEX)
+        return parse_either(whole, start, Dialect.OLD_REGEX | Dialect.EXISTING_DAYS)
     except JsonSyntaxError as error:
         lines = text[: error.position - len(prefix)].split("\n")
         raise BadRequestError(f"{error} (line {len(lines)}, column {len(lines[-1]) + 1})") from None

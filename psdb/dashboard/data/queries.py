@@ -16,7 +16,7 @@ from pymongo.errors import InvalidName
 
 from psdb.dashboard.errors import BadRequestError, WritingQueryError
 from psdb.dashboard.sessions import Session
-from psdb.notation.parser import NotationError, parse
+from psdb.notation.parser import Dialect, NotationError, parse
 from psdb.transfer.raw_documents import RAW_OPTIONS
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -80,7 +80,7 @@ def parse_field(request: Document, name: str, kind: type, empty: Any) -> Any:
     if not text:
         return empty
     try:
-        value = parse(text)
+        value = parse(text, Dialect.EXISTING_DAYS)
     except NotationError as error:
         raise BadRequestError(f"{name}: {error}") from None
     if not isinstance(value, kind):

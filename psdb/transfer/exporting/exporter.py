@@ -13,7 +13,7 @@ from typing import Any, BinaryIO, Final
 from bson.raw_bson import RawBSONDocument
 from pymongo.collection import Collection
 
-from psdb.notation.parser import OldForms
+from psdb.notation.parser import Dialect
 from psdb.transfer import parquet
 from psdb.transfer.errors import TransferError, UsageError
 from psdb.transfer.exporting.lost_types import LostTypes
@@ -86,7 +86,7 @@ def _in_background(batches: Iterator[Any]) -> Future[Any]:
 def _parse_pipeline(text: str) -> list[Document]:
     example = 'write it as in \'[{"$match": {"a": 1}}]\''
     try:
-        stages = bson_codec.decode(parse_either(f'{{"":{text}\n}}', 0, OldForms.DATE))[""]
+        stages = bson_codec.decode(parse_either(f'{{"":{text}\n}}', 0, Dialect.OLD_DATE))[""]
     except ValueError as error:
         raise UsageError(f"--pipeline is not valid JSON ({error}); {example}") from error
     if type(stages) is not list or not all(type(stage) is dict for stage in stages):
@@ -99,7 +99,7 @@ def _parse_pipeline(text: str) -> list[Document]:
 def parse_argument(text: str, flag: str) -> bytes:
     """Parse a flag's value, a document in Extended JSON or mongo shell notation, to BSON."""
     try:
-        return parse_either(text.strip(), 0, OldForms.DATE)
+        return parse_either(text.strip(), 0, Dialect.OLD_DATE)
     except ValueError as error:
         raise TransferError(
             f"{flag} is not a valid JSON document ({error}); write it as in '{{\"a\": 1}}'"

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final, TextIO
 
-from psdb.notation.parser import OldForms
+from psdb.notation.parser import Dialect
 from psdb.transfer.errors import TransferError, excerpt
 from psdb.transfer.extended_json.values import JsonSyntaxError, Losses, parse_document
 from psdb_base.limits import DOCUMENT_BYTES_MAX
@@ -89,10 +89,10 @@ class JsonReader:
     def _document(self) -> tuple[int, bytes]:
         self._count += 1
         line = self.losses.line = self._line
-        failed_at, forms = -1, OldForms.ALL if self._legacy else None
+        failed_at, dialect = -1, Dialect.OLD_EXPORT if self._legacy else None
         while True:
             try:
-                raw, end = parse_document(self._buffer, self._position, forms, self.losses)
+                raw, end = parse_document(self._buffer, self._position, dialect, self.losses)
             except JsonSyntaxError as error:
                 # The buffer may end inside the document. The error is real if more text does not
                 # move it, except in a string, whose error is reported at its start.

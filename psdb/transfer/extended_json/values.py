@@ -14,7 +14,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb.notation import parser as notation
 from psdb.notation.constructors import CONSTRUCTORS, Constructor
-from psdb.notation.parser import OldForms
+from psdb.notation.parser import Dialect
 from psdb.transfer.errors import Problem, excerpt
 from psdb_base.documents.values import UNDEFINED, Symbol
 from psdb_base.encoding import bson_codec, extjson
@@ -91,32 +91,32 @@ def is_rounded(text: str) -> bool:
 def parse_value(text: str) -> Any:
     """Parse any value in Extended JSON or mongo shell notation. Raises ValueError."""
     wrapped = f'{{"":{text}\n}}'
-    (value,) = bson_codec.decode(parse_either(wrapped, 0, OldForms.ALL)).values()
+    (value,) = bson_codec.decode(parse_either(wrapped, 0, Dialect.OLD_EXPORT)).values()
     return value
 
 
-def parse_either(text: str, start: int, forms: OldForms) -> bytes:
+def parse_either(text: str, start: int, dialect: Dialect) -> bytes:
     """Parse a document in Extended JSON or mongo shell notation that extends to the end."""
     try:
         raw, end = parse_document(text, start, None, Losses())
     except JsonSyntaxError:
-        raw, end = parse_document(text, start, forms, Losses())
+        raw, end = parse_document(text, start, dialect, Losses())
     if text[end:].strip():
         raise JsonSyntaxError("unexpected text after the document", end)
     return raw
 
 
 def parse_document(
-    text: str, start: int, forms: OldForms | None, losses: Losses
+    text: str, start: int, dialect: Dialect | None, losses: Losses
 ) -> tuple[bytes, int]:
     """Parse the document at offset `start`; return its BSON and the offset after it.
 
-    With `forms`, it is in shell notation. Raises JsonSyntaxError for invalid syntax, and
+    With `dialect`, it is in shell notation. Raises JsonSyntaxError for invalid syntax, and
     ValueError for a value that BSON cannot hold.
     """
     try:
-        if forms is not None:
-            parser = _LegacyParser(text, start, losses, forms=forms)
+        if dialect is not None:
+            parser = _LegacyParser(text, start, losses, dialect=dialect)
             return _encode(parser.value(0)), parser.position
         try:
             value, end = losses.decoder.raw_decode(text, start)
@@ -176,8 +176,8 @@ class _LegacyParser(notation.Parser):
         "BSONSymbol": Constructor(lambda name: Symbol(str.__str__(name)), '("name")')
     }
 
-    def __init__(self, text: str, position: int, losses: Losses, *, forms: OldForms) -> None:
-        super().__init__(text, position, forms=forms)
+    def __init__(self, text: str, position: int, losses: Losses, *, dialect: Dialect) -> None:
+        super().__init__(text, position, dialect=dialect)
         self._losses = losses
 
     def double(self, text: str) -> Any:

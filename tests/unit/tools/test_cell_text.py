@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import calendar
 import uuid
+from contextlib import suppress
 from datetime import UTC, datetime
+from decimal import Decimal
 
 import pytest
 from bson import Binary, DatetimeMS, Decimal128, Int64, ObjectId, Regex, Timestamp
@@ -12,8 +14,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from psdb.dashboard.data.cell_text import read_like
+from psdb.dashboard.data.queries import parse_field
 from psdb.dashboard.errors import BadRequestError
 from psdb.notation.parser import NotationError, parse
+from psdb.transfer.extended_json.values import parse_value
 from psdb_base.encoding.bson_codec import encode
 
 DAY = DatetimeMS(0)
@@ -71,7 +75,11 @@ def test_text_of_another_type_is_refused(stored, text: str) -> None:
         (None, ["a"], "5", "5"),
         (None, [1, 2, "a"], "5", 5),
         (None, [1, 2, "a"], "05", "05"),
+        (None, [1, 2, "a"], "+4930123", "+4930123"),
+        (None, [1, 2, "a"], "1_000", "1_000"),
         (None, [1], "1.5", 1.5),
+        (None, [1.5], "9007199254740993", Int64(2**53 + 1)),
+        (1, [1.5, 2.5, Int64(1)], "9007199254740993", Int64(2**53 + 1)),
         (None, [DAY], "2025-10-27", at(2025, 10, 27)),
         (None, [DAY], '"soon"', "soon"),
         (None, [], "01067", "01067"),
@@ -85,6 +93,17 @@ def test_text_of_another_type_is_refused(stored, text: str) -> None:
 )
 def test_the_column_decides_what_the_cell_cannot(stored, column, text: str, expected) -> None:
     assert encode({"": read_like(stored, text, lambda _types: column)}) == encode({"": expected})
+
+
+@given(
+    st.sampled_from([None, 1]),
+    st.lists(st.sampled_from([1, 0.5, Int64(1), Decimal128("1")])),
+    st.integers(-(2**63), 2**63 - 1),
+)
+def test_the_type_of_a_column_never_rounds_an_integer(stored, column, number: int) -> None:
+    with suppress(BadRequestError):
+        value = read_like(stored, str(number), lambda _types: column)
+        assert Decimal(str(value)) == number
 
 
 @pytest.mark.parametrize(("example", "text"), [(1, "01067"), (DAY, "2025-02-30"), (1, "many")])
@@ -104,6 +123,14 @@ def test_a_day_that_does_not_exist_is_refused(form: str, year: int, month: int, 
     else:
         with pytest.raises(BadRequestError):
             read_like(DAY, text)
+
+
+@pytest.mark.parametrize("text", ['ISODate("2024-02-31")', 'new Date("2024-02-31")'])
+def test_only_the_dashboard_refuses_such_a_day(text: str) -> None:
+    assert parse(text) == datetime(2024, 3, 2, tzinfo=UTC)
+    assert parse_value(text) == at(2024, 3, 2)
+    with pytest.raises(BadRequestError):
+        parse_field({"filter": f"{{at: {text}}}"}, "filter", dict, {})
 
 
 @given(st.data())

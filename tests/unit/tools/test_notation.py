@@ -23,7 +23,7 @@ from hypothesis import strategies as st
 from psdb.dashboard.data.document_text import editable_value, parse_any
 from psdb.dashboard.errors import BadRequestError
 from psdb.notation.constructors import CONSTRUCTORS
-from psdb.notation.parser import NotationError, OldForms, parse
+from psdb.notation.parser import Dialect, NotationError, parse
 from psdb.transfer.exporting.exporter import parse_argument
 from psdb.transfer.extended_json.values import parse_value
 
@@ -179,8 +179,8 @@ def test_any_other_date_is_refused(text: str) -> None:
 def test_regex_is_an_operator_except_in_data() -> None:
     text = '{$regex: "^a", $options: "i"}'
     assert parse(text) == {"$regex": "^a", "$options": "i"}
-    assert parse(text, OldForms.ALL) == Regex("^a", "i")
-    assert parse('{$regex: "^a", $options: "gi"}', OldForms.ALL) == Regex("^a", "i")
+    assert parse(text, Dialect.OLD_EXPORT) == Regex("^a", "i")
+    assert parse('{$regex: "^a", $options: "gi"}', Dialect.OLD_EXPORT) == Regex("^a", "i")
 
 
 def test_each_tool_reads_the_old_forms_that_are_unambiguous_in_it() -> None:
