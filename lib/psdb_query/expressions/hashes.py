@@ -64,7 +64,7 @@ def _hex_hash(value: Any, algorithm: Any) -> str | None:
     return None if digest is None else digest.hex().upper()
 
 
-def _hashed_index_key(value: Any) -> Int64:
+def hashed_index_key(value: Any) -> Int64:
     """Return the key that MongoDB's hashed index holds for a value.
 
     It differs from PSDB's own index and shard key hash for a few numbers. That hash truncates
@@ -95,5 +95,5 @@ OPERATORS: Final[dict[str, Operator]] = {
         named(NamedOperands.standard("$hexHash", ("input", "algorithm")), _hex_hash),
         since=Version.V8_3,
     ),
-    "$toHashedIndexKey": whole_operand(_hashed_index_key),
+    "$toHashedIndexKey": whole_operand(hashed_index_key),
 }

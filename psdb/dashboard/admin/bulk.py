@@ -109,13 +109,10 @@ def _apply_operators(
 def update_many(session: Session, request: Document) -> Document:
     query = _selection(session, request)
     update, array_filters = _update(request)
-    matches = _confirmed_matches(query, request)
-    entries = list_collections(query.collection.database, {"name": query.collection.name})
-    # An update of a time series can select only by its metadata.
-    is_series = any(entry["type"] == "timeseries" for entry in entries)
+    matches = _confirmed_matches(query, request, _meta_field(query))
     statements = [
         UpdateMany(condition, update, array_filters=array_filters, collation=query.collation)
-        for condition in ([query.filter] if is_series else matches.filters())
+        for condition in matches.filters()
     ]
     result = _run(query, statements, matches, "updated")
     return {"matched": result.get("nMatched", 0), "modified": result.get("nModified", 0)}
@@ -128,8 +125,19 @@ def delete_many(session: Session, request: Document) -> Document:
     return {"deleted": _run(query, statements, matches, "deleted").get("nRemoved", 0)}
 
 
-def _confirmed_matches(query: Query, request: Document) -> Matches:
-    matches = Matches(query)
+def _meta_field(query: Query) -> str | None:
+    """Return the metadata field of a time series, or None for any other collection."""
+    entries = list_collections(query.collection.database, {"name": query.collection.name})
+    if not any(entry["type"] == "timeseries" for entry in entries):
+        return None
+    if "options" not in entries[0]:
+        raise BadRequestError("updating a time series needs the privilege listCollections")
+    name: str | None = entries[0]["options"]["timeseries"].get("metaField")
+    return name
+
+
+def _confirmed_matches(query: Query, request: Document, meta_field: str | None = None) -> Matches:
+    matches = Matches(query, meta_field)
     check_basis(request, matches.basis)
     return matches
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from bson import DatetimeMS
+from pymongo.collection import Collection
 from pymongo.database import Database
 
 from psdb.dashboard.admin.accounts import list_accounts, read_if_authorized, roles_in
@@ -62,18 +63,34 @@ def _counted(count: int, noun: str) -> str:
 
 
 def _identities(database: Database[Document], condition: Document) -> list[Any]:
-    """Return what distinguishes collections from later ones with the same names."""
+    """Return what distinguishes collections from later ones: a UUID, or else the definition."""
     entries = list_collections(database, condition)
-    return sorted((one["name"], repr(one.get("info", {}).get("uuid"))) for one in entries)
+    return sorted(
+        (one["name"], repr(one.get("info", {}).get("uuid") or one.get("options")))
+        for one in entries
+    )
+
+
+def _identity(collection: Collection[Document]) -> list[Any]:
+    """The UUID of a time series is that of its buckets."""
+    names = [collection.name, f"system.buckets.{collection.name}"]
+    return _identities(collection.database, {"name": {"$in": names}})
 
 
 def _lost_collection(session: Session, request: Document) -> tuple[str, Any]:
     query = Query(collection_of(session, request), {}, {}, {}, None)
     database, own = query.collection.database, {"name": query.collection.name}
     if any(entry["type"] == "view" for entry in list_collections(database, own)):
-        return "This deletes the view, but none of the documents that it shows.", None
-    loss = f"This deletes {_counted(query.count(), 'document')} and all indexes."
-    return loss, _identities(database, own)
+        loss = "This deletes the view, but none of the documents that it shows."
+    else:
+        loss = f"This deletes {_counted(query.count(), 'document')} and all indexes."
+    return loss, _identity(query.collection)
+
+
+def _lost_output(session: Session, request: Document) -> tuple[str, Any]:
+    """The sentence on it is that of `_overwritten_documents`, which an empty target lacks."""
+    output = output_of(query_of(session, request, writes=True))
+    return "", output and _identity(collection_of(session, output[1]))
 
 
 def _lost_database(session: Session, request: Document) -> tuple[str, Any]:
@@ -259,6 +276,7 @@ _LOSSES: Final = {
     "dropCollection": _lost_collection,
     "dropDatabase": _lost_database,
     "dropUser": _lost_user,
+    "runPipeline": _lost_output,
 }
 """Each returns a sentence, and what else must stay the same until the change."""
 _FINDERS: Final = {

@@ -2,6 +2,7 @@
 
 The preview and the change each read the matches, and must find the same `basis`. The change then
 names their `_id`s beside its filter, so that it cannot reach a document that matches only later.
+An update of a time series can select only by its metadata, so it names the series instead.
 
 Such a change is not atomic, and a server's count omits the documents of a statement that fails. The
 digests of the matches therefore also show which ones a failed change has changed.
@@ -21,7 +22,9 @@ from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.queries import QUERY_MS, WHOLE_RESULT_MS, Query, exact, raw_collection
 from psdb.transfer.errors import listing
 from psdb.transfer.raw_documents import encode_document
+from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_query.expressions.hashes import hashed_index_key
 
 _ID_BYTES_PER_STATEMENT: Final = 1_000_000
 _IDS_SHOWN: Final = 5
@@ -33,25 +36,42 @@ def summarize(query: Query) -> tuple[int, str]:
 
 
 class Matches:
-    """The `_id`s and digests of a query's documents."""
+    """The `_id`s and digests of a query's documents.
 
-    def __init__(self, query: Query) -> None:
-        self._query = query
-        self._rows = [
-            (bson_codec.encode({"": bson_codec.decode(raw).get("_id")}), _digest(raw))
-            for raw in query.results(time_ms=WHOLE_RESULT_MS)
-        ]
+    Args:
+        query: The query.
+        meta_field: The field that names the series, for an update of a time series.
+    """
+
+    def __init__(self, query: Query, meta_field: str | None = None) -> None:
+        self._query, self._meta_field = query, meta_field
+        self._rows: list[tuple[bytes, int]] = []
+        self._series: set[bytes] = set()
+        for raw in query.results(time_ms=WHOLE_RESULT_MS):
+            document = bson_codec.decode(raw)
+            self._rows.append((_key(document.get("_id")), _digest(raw)))
+            if meta_field:
+                self._series.add(_key(document.get(meta_field)))
         self.basis = _summary(digest for _, digest in self._rows)[1]
 
     def filters(self) -> list[Any]:
         """Return filters that together select the matches that still match, each one once."""
         condition = exact(self._query.filter)
         return [
-            encode_document(
-                condition | {"$and": [*condition.get("$and", ()), {"_id": {"$in": ids}}]}
-            )
-            for ids in self._id_batches()
+            encode_document(condition | {"$and": [*condition.get("$and", ()), selector]})
+            for selector in self._selectors()
         ]
+
+    def _selectors(self) -> Iterator[Document]:
+        if self._meta_field:  # in one statement, since an update may rename a series to another
+            yield {self._meta_field: {"$in": list(map(_value, self._series))}}
+            return
+        for ids in self._id_batches():
+            selector: Document = {"_id": {"$in": ids}}
+            if self._query.collation:  # which may take "a" for "A", but does not affect a hash
+                hashes = list(map(hashed_index_key, ids))
+                selector["$expr"] = {"$in": [{"$toHashedIndexKey": "$_id"}, hashes]}
+            yield selector
 
     def describe_changes(self, verb: str) -> str | None:
         """Return a sentence on the documents that now differ or are gone, or None if none do."""
@@ -62,7 +82,7 @@ class Matches:
                 for ids in self._id_batches()
                 for row in collection.find(encode_document({"_id": {"$in": ids}}))
             }
-            ids = [format_value(_id(key)) for key, digest in self._rows if digest not in same]
+            ids = [format_value(_value(key)) for key, digest in self._rows if digest not in same]
             count = f"{len(ids):,} of {len(self._rows):,} matching documents were {verb}"
             return f"{count}, with the _id {listing(ids, _IDS_SHOWN)}." if ids else None
         return f"It is unknown how many documents were {verb}."
@@ -70,7 +90,7 @@ class Matches:
     def _id_batches(self) -> Iterator[list[Any]]:
         batch, size = [], 0
         for key in dict.fromkeys(key for key, _ in self._rows):  # shards can repeat an `_id`
-            batch.append(_id(key))
+            batch.append(_value(key))
             if (size := size + len(key)) > _ID_BYTES_PER_STATEMENT:
                 yield batch
                 batch, size = [], 0
@@ -78,7 +98,11 @@ class Matches:
             yield batch
 
 
-def _id(key: bytes) -> Any:
+def _key(value: Any) -> bytes:
+    return bson_codec.encode({"": value})
+
+
+def _value(key: bytes) -> Any:
     return bson_codec.decode(key)[""]
 
 

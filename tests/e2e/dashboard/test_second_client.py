@@ -7,6 +7,7 @@ import shlex
 from datetime import datetime
 
 import pytest
+from bson import Decimal128
 from gridfs import GridFSBucket
 
 from e2e.dashboard.dashboards import Dashboard
@@ -17,6 +18,8 @@ pytestmark = pytest.mark.long
 ASKS_AGAIN = "another client has changed what you confirmed"
 REFUSES = "since it was shown, so nothing was done"
 READY = "dialog [name=confirm]:enabled"
+IGNORES_CASE = "{locale: 'en', strength: 2}"
+NEW_YEAR = datetime(2026, 1, 1)
 WRITES = {
     "inserts": lambda c: c.insert_many({"_id": n, "n": 1} for n in range(100, 178)),
     "exchanges": lambda c: (c.delete_one({"_id": 0}), c.insert_one({"_id": 100, "n": 1})),
@@ -48,6 +51,14 @@ def preview_change_of_all(page, action):
         page.press("Preview")
         page.wait(".change")
     page.wait(READY)
+
+
+def confirm_delayed(page, db, command):
+    """Confirm a change, and return while the server delays its command."""
+    delay = {"failCommands": [command], "blockConnection": True, "blockTimeMS": 4000}
+    db.client.admin.command("configureFailPoint", "failCommand", mode={"times": 1}, data=delay)
+    page.click(READY)
+    page.wait("dialog button:text-is('Continue in the background')")
 
 
 def test_a_deletion_shows_and_deletes_only_the_current_document(page, db):
@@ -87,17 +98,49 @@ def test_a_running_change_cannot_be_canceled_and_reaches_no_later_match(page, db
     db.c.insert_many({"_id": n, "n": 1} for n in range(3))
     page.open("c")
     preview_change_of_all(page, action)
-    admin = db.client.admin
-    delay = {"failCommands": [command], "blockConnection": True, "blockTimeMS": 4000}
-    admin.command("configureFailPoint", "failCommand", mode={"times": 1}, data=delay)
-    page.click(READY)
-    page.wait("dialog button:text-is('Continue in the background')")
+    confirm_delayed(page, db, command)
     db.c.insert_one({"_id": 9, "n": 1})
     page.keys("Escape", "Escape")
     assert page.texts("dialog[open] .buttons :disabled")[0] == "Cancel"
     page.press("Continue in the background")
     page.wait(".toast:has-text('3 documents')")
     assert list(db.c.find({"n": 1})) == [{"_id": 9, "n": 1}]
+
+
+def test_a_collation_does_not_widen_the_confirmed_ids(page, db):
+    db.c.insert_one({"_id": "a"})
+    page.open("c", collation=IGNORES_CASE)
+    preview_change_of_all(page, "Delete all")
+    confirm_delayed(page, db, "delete")
+    db.c.insert_one({"_id": "A"})
+    page.wait(".toast:has-text('Deleted 1 document')")
+    assert contents(db.c) == [{"_id": "A"}]
+
+
+@pytest.mark.parametrize("collation", ["", IGNORES_CASE])
+@pytest.mark.parametrize(
+    "spell", [str, lambda text: {"name": text, "n": Decimal128("1.5")}], ids=["string", "document"]
+)
+def test_an_update_in_several_statements_changes_each_match_once(dashboard, db, spell, collation):
+    names = [f"{letter * 900}{number}" for letter in "aA" for number in range(800)]
+    db.c.insert_many({"_id": spell(name), "n": 0} for name in names)
+    change = {"filter": "{}", "update": "{$inc: {n: 1}}", "collation": collation}
+    reply = dashboard.edit("updateMany", db="work", collection="c", **change)
+    assert (reply["modified"], db.c.distinct("n")) == (1600, [1])
+
+
+def test_an_update_of_a_time_series_reaches_no_later_series(page, db):
+    db.create_collection("c", timeseries={"timeField": "at", "metaField": "m"})
+    db.c.insert_many([{"at": NEW_YEAR, "m": {"z": 1, "a": 1}}, {"at": NEW_YEAR}])
+    page.open("c")
+    page.press("Update all")
+    page.fill("update", "{$set: {m: 'changed'}}")
+    page.press("Preview")
+    page.wait(".detected:has-text('changes their series')")
+    confirm_delayed(page, db, "update")
+    db.c.insert_one({"at": NEW_YEAR, "m": "later"})
+    page.wait(".toast:has-text('Changed 2 documents')")
+    assert sorted(row["m"] for row in db.c.find()) == ["changed", "changed", "later"]
 
 
 def test_the_user_can_change_documents_that_are_written_all_the_time(page, db):
@@ -159,6 +202,31 @@ def test_a_drop_asks_again(page, db, place, action, write):
     assert set(db.list_collection_names()) == names
     page.confirm()
     assert set(db.list_collection_names()) < names
+
+
+@pytest.mark.parametrize(
+    ("change", "options"),
+    [
+        ("dropCollection", [{"viewOn": "c"}, {"viewOn": "c", "pipeline": [{"$limit": 1}]}]),
+        ("dropCollection", [{"timeseries": {"timeField": "at"}}] * 2),
+        ("runPipeline", [{}, {}]),
+    ],
+    ids=["view", "time series", "$out"],
+)
+def test_a_successor_with_the_same_name_and_count_is_kept(dashboard, db, change, options):
+    def create(options):
+        db.kept.drop()
+        db.create_collection("kept", **options)
+        db[options.get("viewOn", "kept")].insert_one({"at": NEW_YEAR})
+
+    request = {"db": "work", "collection": "kept"}
+    if change == "runPipeline":
+        request |= {"collection": "c", "pipeline": "[{$out: 'kept'}]"}
+    create(options[0])
+    basis = dashboard.ask("consequences", change=change, **request)["basis"]
+    create(options[1])
+    assert ASKS_AGAIN in dashboard.edit(change, basis=basis, **request)
+    assert db.kept.count_documents({}) == 1
 
 
 @pytest.mark.parametrize(

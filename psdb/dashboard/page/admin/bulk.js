@@ -40,7 +40,9 @@ export function updateMany(view) {
     ],
     preview: async (values) => {
       const {count, basis, changes} = await callApi("previewUpdate", {...selected, ...values});
-      const matches = h("p", {class: "detected"}, `The filter matches ${plural(count, "document")}.`, count > changes.length && ` These are the first ${changes.length}.`);
+      const matches = h("p", {class: "detected"}, `The filter matches ${plural(count, "document")}.`,
+        view.info.kind === "timeseries" && " The update changes their series, with any measurements that these receive while it runs.",
+        count > changes.length && ` These are the first ${changes.length}.`);
       return {action: `Update ${plural(count, "document")}`, confirmed: {basis}, content: h("div", {class: "preview"}, matches, changes.map((pair) => change(pair.map(parseExtendedJson))))};
     },
     submit: async (values, confirmed) => {
