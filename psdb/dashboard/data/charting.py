@@ -92,18 +92,22 @@ def fields(session: Session, request: Document) -> Document:
 
 def _key_paths(pipeline: list[Document], sample: list[Document]) -> list[tuple[str, ...]]:
     """Return the fields of a compound group key: in `_id`, or where a later stage has put them."""
-    keys = [row["_id"] for row in sample if isinstance(row.get("_id"), dict)]
-    if keys:
-        return [("_id", name) for name in dict.fromkeys(name for key in keys for name in key)]
-    copies = {
-        name: None
+    copies = [
+        (name, value)
         for stage in pipeline
         for spec in stage.values()
         if isinstance(spec, dict) and "$group" not in stage
         for name, value in spec.items()
-        if isinstance(value, str) and value.startswith("$_id.")
-    }
-    return [(name,) for name in copies if any(name in row for row in sample)]
+        if isinstance(value, str)
+    ]
+    for whole in ["_id", *(name for name, value in copies if value == "$_id")]:
+        if keys := [row[whole] for row in sample if isinstance(row.get(whole), dict)]:
+            return [(whole, name) for name in dict.fromkeys(name for key in keys for name in key)]
+    names = [name for name, value in copies if value.startswith("$_id.")]
+    groups = [stage["$group"].get("_id") for stage in pipeline if "$group" in stage]
+    if not names and groups and isinstance(groups[-1], dict):  # as after `$mergeObjects`
+        names = list(groups[-1])
+    return [(name,) for name in dict.fromkeys(names) if any(name in row for row in sample)]
 
 
 def field_name(path: Sequence[str]) -> str:

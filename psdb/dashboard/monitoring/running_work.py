@@ -193,12 +193,12 @@ class Work:
         if first.is_coordinator:
             moves = balancing.running_moves([first.entry])
             return moves[0] if moves else str(first.entry["desc"])
-        # A router forwards the statements of a write without decoding them.
-        statements = declared(first.name).statements
-        for part in self.operations if statements else ():
+        # A router forwards the statements of a write without decoding them. A shard may have
+        # them in another command, such as an `update` for a `bulkWrite`.
+        for part in self.operations if declared(first.name).statements else ():
             if found := {
                 name: part.command[name]
-                for name in (statements, "$truncated")
+                for name in (declared(part.name).statements, "$truncated")
                 if name in part.command
             }:
                 return _command_text({first.name: first.command.get(first.name)} | found)

@@ -27,7 +27,7 @@ export async function chartTab(view, signal) {
   const rows = chart.bars.map((bar) => h("tr", {}, h("td", {}, bar.label), h("td", {class: "n"}, String(bar.value ?? "–"))));
   return [
     picker, barChart(chart, field.name, title),
-    fields[0].paths && !field.paths && empty(`A bar combines all groups that have the same ${field.name}.`),
+    grouped && !field.paths && (fields[0].paths || field.distinct < field.seen) && empty(`A bar combines all groups that have the same ${field.name}.`),
     chart.more && empty(`Showing the ${chart.order === "height" ? "top" : "first"} ${full(chart.bars.length)}.`),
     chart.skipped > 0 && empty(`Not shown: ${plural(chart.skipped, "document")} in which ${field.name} is missing or has another type.`),
     sampled && h("p", {}, h("small", {}, `The chart covers all results. The fields that are offered are those of the first ${full(sampled)}.`)),

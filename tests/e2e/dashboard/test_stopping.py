@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
-from pymongo import MongoClient
+from pymongo import MongoClient, UpdateMany
 from pymongo.errors import OperationFailure
 
 from e2e.dashboard.dashboards import Dashboard
@@ -172,10 +172,12 @@ def test_a_search_index_build_shows_the_command_that_ends_it(operator, db):
         assert_ended(operator, db)
 
 
-def test_an_update_is_shown_exactly(operator, db):
+@pytest.mark.parametrize("is_bulk", [False, True], ids=["update", "bulkWrite"])
+def test_an_update_is_shown_exactly(operator, db, is_bulk):
     slow = {"$where": "sleep(200); return true", "k": {"$ne": 2**53 + 1}}
     with ThreadPoolExecutor() as pool:
-        update = pool.submit(db.c.update_many, slow, {"$set": {"done": True}})
+        write = UpdateMany(slow, {"$set": {"done": True}}, namespace="work.c")
+        update = pool.submit((db.client if is_bulk else db.c).bulk_write, [write])
         operator.wait(f"{ROW} code:has-text('9007199254740993')")
         operator.click(STOP)
         assert_ended(operator, db)

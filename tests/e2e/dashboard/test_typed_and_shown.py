@@ -110,7 +110,13 @@ def test_a_time_series_offers_only_what_it_allows(page, db):
 
 
 @pytest.mark.parametrize(
-    "rest", ["", ", {$project: {_id: 0, y: '$_id.year', m: '$_id.month', n: 1}}"]
+    "rest",
+    [
+        "",
+        ", {$project: {_id: 0, y: '$_id.year', m: '$_id.month', n: 1}}",
+        ", {$project: {_id: 0, period: '$_id', n: 1}}",
+        ", {$replaceWith: {$mergeObjects: ['$_id', {n: '$n'}]}}",
+    ],
 )
 def test_a_chart_has_a_bar_for_each_group(page, db, rest):
     db.c.insert_many({"y": y, "m": m, "n": y + m} for y in (2024, 2025) for m in range(1, 13))
@@ -121,6 +127,13 @@ def test_a_chart_has_a_bar_for_each_group(page, db, rest):
     )
     expected = [[f"{y}, {m}", str(y + m)] for y in (2024, 2025) for m in range(1, 13)]
     assert page.rows(".chart-values") == expected
+
+
+def test_a_bar_that_combines_groups_says_so(page, db):
+    db.c.insert_many({"city": city, "kind": kind} for city in "ab" for kind in "xyz")
+    group = "{$group: {_id: ['$city', '$kind'], kind: {$first: '$kind'}, n: {$sum: 1}}}"
+    page.open("c", "chart", query=f"[{group}]", by="kind")
+    assert "A bar combines all groups that have the same kind." in page.text(".result")
 
 
 @pytest.mark.parametrize(
