@@ -36,5 +36,6 @@ def run(session: Session, request: Document) -> Document:
             "It is unknown how many documents $merge had written to {db}.{collection} by then. "
             "They remain, and another run writes them again."
         )
-        raise changes.incomplete(describe_failure(error), unknown.format_map(target)) from None
+        reason = describe_failure(error)
+        raise changes.incomplete(reason, unknown.format_map(target), **target) from None
     return target | {"isReplaced": "$out" in stage}

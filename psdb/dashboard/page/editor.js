@@ -104,7 +104,7 @@ export class ValueEditors {
     const form = h("form", {
       class: "in-place",
       onkeydown: (event) => {
-        if (event.key === "Escape" && (!editor.isEdited() || confirm("Discard your changes?"))) cancel();
+        if (event.key === "Escape" && !form.elements.dismiss.disabled && (!editor.isEdited() || confirm("Discard your changes?"))) cancel();
         if (event.key !== "Enter" || event.shiftKey || event.isComposing || event.target.tagName === "BUTTON") return;
         event.preventDefault();
         form.requestSubmit();

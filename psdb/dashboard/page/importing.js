@@ -6,6 +6,7 @@ import {documentTable} from "./document_table.js";
 import {checkbox, choice, empty, errorText, h, input, notice, replace} from "./dom.js";
 import {parseExtendedJson} from "./extended_json.js";
 import {bytes, full, plural} from "./format.js";
+import {offerUndo} from "./undo.js";
 
 const MODES = [["insert", "Insert"], ["merge", "Merge into matches"], ["upsert", "Replace matches (upsert)"]];
 const GRACES = [["stop", "Stop"], ["autoCast", "Keep it (autoCast)"], ["skipField", "Omit it (skipField)"], ["skipRow", "Omit the row (skipRow)"]];
@@ -75,6 +76,7 @@ export function importFile(file, target, done) {
         isImporting = false;
       }
       report(reply, `${values.db}.${values.collection}`);
+      if (values.mode !== "insert" && reply.written > 0) offerUndo(values, {isWrite: true, mayBeSingle: true, hasBatches: true});
       return done({db: values.db, collection: values.collection});
     },
   });

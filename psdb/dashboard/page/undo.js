@@ -5,8 +5,8 @@ import {h} from "./dom.js";
 
 export const forgetUndo = () => document.getElementById("undo")?.remove();
 
-/** Shows the commands, if `psdb undo` applies. The call `undoAdvice` describes the `facts`. */
-export async function offerUndo({db, collection}, facts) {
+/** Shows the commands, if `psdb undo` applies. The call `undoAdvice` describes the `facts`. A change with `hasBatches` may be several operations. */
+export async function offerUndo({db, collection}, {hasBatches, ...facts}) {
   forgetUndo();
   const time = new Date().toISOString().slice(11, 19);
   const {commands = [], hasDirectory} = await callApi("undoAdvice", {db, collection, ...facts}).catch(() => ({}));
@@ -14,8 +14,9 @@ export async function offerUndo({db, collection}, facts) {
   forgetUndo();
   const [list, reverse] = commands.map((text) => h("code", {}, text));
   document.body.append(h("section", {id: "undo", "aria-label": "Undo"},
-    h("div", {}, h("p", {}, `The change of ${time} UTC can be undone on the server's machine. `, hasDirectory ? "" : "DIR is its data directory. ", "Find its name with ", list),
-      h("p", {}, "Then run ", reverse)),
+    h("div", {}, h("p", {}, `The change of ${time} UTC can be undone on the server's machine. `, hasDirectory ? "" : "DIR is its data directory. ",
+      hasBatches ? "Find the names of its batches with " : "Find its name with ", list),
+      h("p", {}, hasBatches ? "Then run for each " : "Then run ", reverse)),
     h("button", {type: "button", class: "quiet", onclick: forgetUndo}, "Dismiss")));
 }
 

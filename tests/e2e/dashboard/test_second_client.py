@@ -223,7 +223,7 @@ def test_a_successor_with_the_same_name_and_count_is_kept(dashboard, db, change,
     if change == "runPipeline":
         request |= {"collection": "c", "pipeline": "[{$out: 'kept'}]"}
     create(options[0])
-    basis = dashboard.ask("consequences", change=change, **request)["basis"]
+    basis = dashboard.edit("consequences", change=change, **request)["basis"]
     create(options[1])
     assert ASKS_AGAIN in dashboard.edit(change, basis=basis, **request)
     assert db.kept.count_documents({}) == 1
@@ -364,11 +364,53 @@ def test_those_commands_undo_a_pipeline(page, db, stage, count, tmp_path, monkey
     assert restored.count_documents({"n": "stored"}) == count
 
 
+def test_those_commands_undo_a_merge_that_ended_partway(page, db, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    db.c.insert_many({"_id": n, "n": "result"} for n in range(3))
+    db.partway.insert_many({"_id": n, "n": "stored"} for n in range(2))
+    page.open("c")
+    page.run("[{$merge: {into: 'partway', whenNotMatched: 'fail'}}]")
+    page.confirm(error="$merge had written to work.partway")
+    assert db.partway.distinct("n") == ["result"]
+    undo_as_shown(page)
+    assert db.partway.distinct("n") == ["stored"]
+
+
+@pytest.mark.parametrize("count", [3, 3000])
+def test_those_commands_undo_an_import_that_replaces(page, db, count, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    imported = db[f"imported{count}"]  # the journal also lists the changes of other tests
+    imported.insert_many({"_id": n, "n": "stored"} for n in range(count))
+    page.open(imported.name)
+    page.drop("rows.csv", "".join(["_id,n\n", *(f"{n},new\n" for n in range(count))]).encode())
+    page.choose("mode", "Replace matches (upsert)")
+    page.wait(".preview:not([aria-busy]) .notice:has-text('will be replaced')")
+    page.confirm()
+    assert imported.distinct("n") == ["new"]
+    undo_as_shown(page)
+    assert imported.distinct("n") == ["stored"]
+
+
+def test_escape_does_not_discard_a_cell_that_is_being_saved(page, db):
+    db.c.insert_one({"_id": 1, "a": "old"})
+    page.open("c")
+    page.browser.does("await page.dblclick('tbody td:nth-child(2) .v')")
+    page.fill("value", "new")
+    page.browser.does("await page.evaluate(() => { window.confirm = () => true; })")
+    with page.holding_reply("setValue") as wait_for_answer:
+        page.keys("Enter")
+        wait_for_answer()
+        page.keys("Escape")
+        assert page.texts(".in-place :disabled") == ["Cancel"]
+    page.wait(".toast:has-text('Saved a')")
+
+
 def undo_as_shown(page):
     page.wait("#undo")
     listing, reversal = (shlex.split(text)[1:] for text in page.texts("#undo code"))
-    *_, operation = re.findall(r"^\d+-\d+-\w+", run_psdb(*listing).stdout, re.MULTILINE)
-    run_psdb(*(operation if word == "NAME" else word for word in reversal), "--yes")
+    names = re.findall(r"^\d+-\d+-\w+", run_psdb(*listing).stdout, re.MULTILINE)
+    for name in names if "for each" in page.text("#undo") else names[-1:]:
+        run_psdb(*(name if word == "NAME" else word for word in reversal), "--yes")
 
 
 def test_no_undo_is_offered_for_a_capped_collection(page, db):

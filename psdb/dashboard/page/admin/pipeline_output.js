@@ -24,6 +24,7 @@ export async function runPipeline(view, signal) {
     } catch (error) {
       if (error.isStale) showNotRun();
       else replace(state, errorText(error.message));
+      if (error.collection && first.content.length) offerUndo(error, {isWrite: true, mayBeSingle: true}); // a $merge that ended partway
       throw error;
     } finally {
       view.onChange();
