@@ -408,8 +408,10 @@ def test_escape_does_not_discard_a_cell_that_is_being_saved(page, db):
 def undo_as_shown(page):
     page.wait("#undo")
     listing, reversal = (shlex.split(text)[1:] for text in page.texts("#undo code"))
-    names = re.findall(r"^\d+-\d+-\w+", run_psdb(*listing).stdout, re.MULTILINE)
-    for name in names if "for each" in page.text("#undo") else names[-1:]:
+    rows = re.findall(r"^(\d+-\d+-\w+) +\S+ +(\w+)", run_psdb(*listing).stdout, re.MULTILINE)
+    # The list also has the drops of the database by earlier tests.
+    batches = [name for name, operation in rows if operation == "update"]
+    for name in batches if "for each" in page.text("#undo") else [rows[-1][0]]:
         run_psdb(*(name if word == "NAME" else word for word in reversal), "--yes")
 
 
