@@ -63,7 +63,7 @@ class Follower:
         report: Callable[[str], None],
     ) -> None:
         self._world, self._run, self._store, self._report = world, run, store, report
-        self._keep_seconds = keep_seconds
+        self._keep_seconds, self._kept_history = keep_seconds, ""
         self._upkeep = Upkeep(world, run, store, report)
         self._history, self._is_secured, self._keep = "", False, (0, 0)
         self._tails: list[Tail] = []
@@ -130,7 +130,7 @@ class Follower:
         if not is_attached or self._own(status).get("history") != self._history:
             await self.attach()
         try:
-            is_current = await self._store_writes()
+            is_current = await self._store_writes(status, began)
         except ForeignLogError as error:
             await self._begin_history(status, f"{error}, so a new history begins")
             return False
@@ -138,14 +138,8 @@ class Follower:
             self._report(f"the backup has a gap, and needs a new full one: {error}")
             await self._begin_series(self._upkeep.series + 1)
             is_current = False
-        await self._secure(status)
-        self._upkeep.confirmed_at = began
         if is_current:
             self._current_at = began
-        # Only once, because two followers with different values would contest it.
-        if self._keep_seconds not in (None, self._keep[1]):
-            await self._mark(f"keep-{self._keep[0] + 1}-{self._keep_seconds}")
-        self._keep_seconds = None
         return is_current
 
     async def attach(self) -> None:
@@ -210,12 +204,16 @@ class Follower:
     def _tail(self, name: str, before: Position, status: Document) -> Tail:
         return Tail(self._run, name, before, is_routed="members" in status)
 
-    async def _store_writes(self) -> bool:
+    async def _store_writes(self, status: Document, began: float) -> bool:
         try:
             cut = await next_cut(self._tails)
         except FAILURES:
             self._adopt_shards(await self._status())  # the cause may be a removal
             raise
+        # The logs continue the history. Upkeep need not wait for an upload, which may lack room.
+        await self._secure(status)
+        await self._store_retention()
+        self._upkeep.confirmed_at = began
         if cut is None:
             return True
         status = await self._status()
@@ -258,6 +256,12 @@ class Follower:
         if status["secured"] and not self._is_secured:
             await self._mark(SECURED)
             self._is_secured = True
+
+    async def _store_retention(self) -> None:
+        """Only once in a history, because two followers with different values would contest it."""
+        if self._kept_history != self._history and self._keep_seconds not in (None, self._keep[1]):
+            await self._mark(f"keep-{self._keep[0] + 1}-{self._keep_seconds}")
+        self._kept_history = self._history
 
     async def _mark(self, name: str) -> None:
         with suppress(FileExistsError):

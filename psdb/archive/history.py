@@ -4,8 +4,8 @@
 |---|---|
 | `log-SERIES-NUMBER.zst` | The next entries of all logs, up to one cluster time |
 | `merged-SERIES-FIRST-LAST.zst` | The same, for several numbers |
-| `full-SERIES-LOG-TIME-ID-PART.zst` | A part of a full backup before TIME, and after that LOG |
-| `full-SERIES-LOG-TIME-ID-PART-last.zst` | Its last part, which is written after all others |
+| `full-SERIES-LOG-TIME-WALL-ID-PART.zst` | A part of a backup after LOG, before TIME and WALL |
+| `full-…-PART-last.zst` | Its last part, which is written after all others |
 | `keep-NUMBER-SECONDS` | Empty; the highest number has the retention |
 | `auth.required` | Empty; the deployment has been secured |
 
@@ -28,7 +28,7 @@ KEEP_SECONDS: Final = 7 * 86_400
 SECURED: Final = secured_mark.NAME
 _HISTORY: Final = re.compile(r"\d{8}T\d{6}Z-[0-9a-f]{8}")
 _LOG: Final = re.compile(r"(?:log|merged)-(\d+)-(\d+)(?:-(\d+))?\.zst")
-_PART: Final = re.compile(r"(full-(\d+)-(\d+)-(\d+)-[0-9a-f]+)-(\d+)(-last)?\.zst")
+_PART: Final = re.compile(r"(full-(\d+)-(\d+)-(\d+)-(\d+)-[0-9a-f]+)-(\d+)(-last)?\.zst")
 _KEEP: Final = re.compile(r"keep-(\d+)-(\d+)")
 
 
@@ -46,9 +46,13 @@ class Log(NamedTuple):
 
 
 class Full(NamedTuple):
-    """A full backup. `parts` has the sizes of those that exist, and `total` is 0 until it ends."""
+    """A full backup. `parts` has the sizes of those that exist, and `total` is 0 until it ends.
+
+    All its entries precede the cluster time `time` and the wall time `wall`.
+    """
 
     time: int
+    wall: int
     series: int
     log: int
     name: str
@@ -93,12 +97,13 @@ class History:
             previous = self.logs[-1] if self.logs else None
             is_covered = previous and previous.series == log.series and previous.last >= log.last
             (self.superseded if is_covered else self.logs).append(log)
-        parts: dict[tuple[int, int, int, str], dict[int, int]] = defaultdict(dict)
+        parts: dict[tuple[int, int, int, int, str], dict[int, int]] = defaultdict(dict)
         counts: dict[str, int] = {}
         for one in filter(None, map(_PART.fullmatch, sizes)):
-            parts[int(one[4]), int(one[2]), int(one[3]), one[1]][int(one[5])] = sizes[one[0]]
-            counts |= {one[1]: int(one[5]) + 1} if one[6] else {}
-        self.fulls = [Full(*key, parts[key], counts.get(key[3], 0)) for key in sorted(parts)]
+            series, after, time, wall, number = map(int, one.group(2, 3, 4, 5, 6))
+            parts[time, wall, series, after, one[1]][number] = sizes[one[0]]
+            counts |= {one[1]: number + 1} if one[7] else {}
+        self.fulls = [Full(*key, parts[key], counts.get(key[-1], 0)) for key in sorted(parts)]
 
     def chain(self, full: Full) -> list[Log]:
         """Return the logs that continue a full backup, up to the first that is missing."""

@@ -46,6 +46,13 @@ class Pinned(NamedTuple):
         return timestamp_to_int(self.reply.get("time") or self.reply["committedAt"]) + 1
 
     @property
+    def wall(self) -> int:
+        """A wall time in milliseconds that all its entries precede."""
+        if not all("committedWall" in member for member in self.members.values()):
+            raise DirectoryError("a server is too old for a continuous backup; upgrade it")
+        return max(int(member["committedWall"]) for member in self.members.values()) + 1
+
+    @property
     def is_secured(self) -> bool:
         return any(reply["secured"] for reply in (self.reply, *self.members.values()))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -26,11 +26,12 @@ _TITLE: Final = "psdb backup"
 _START_SECONDS: Final = 20.0
 _STOP_SECONDS: Final = 5.0
 _REPLY_SECONDS: Final = 60.0
+to_stderr: Final = partial(print_error, program=_TITLE)
 
 
 @asynccontextmanager
 async def following(
-    run: RunCommand, store: Store, keep_seconds: int | None
+    run: RunCommand, store: Store, keep_seconds: int | None, report: Callable[[str], None]
 ) -> AsyncIterator[asyncio.Task[bool]]:
     """Back up a deployment meanwhile. Raises UsageError if the destination has never worked.
 
@@ -40,7 +41,6 @@ async def following(
     async def run_in_time(command: Document) -> Document:
         return await asyncio.wait_for(run(command), _REPLY_SECONDS)
 
-    report = partial(print_error, program=_TITLE)
     follower = Follower(real_world(), run_in_time, store, keep_seconds, report)
     try:
         if not await follower.has_reached():
@@ -65,7 +65,7 @@ async def until_stopped(run: RunCommand, store: Store, keep_seconds: int | None)
     """Back up until a stop signal. The exit code is 0 only if everything has been stored."""
     stopped = asyncio.Event()
     system.on_stop_signal(stopped.set)
-    async with following(run, store, keep_seconds) as task:
+    async with following(run, store, keep_seconds, to_stderr) as task:
         print_line(f"backing up to {store.name}; stop with Ctrl-C")
         task.add_done_callback(lambda _: stopped.set())
         await stopped.wait()
@@ -82,7 +82,9 @@ async def forget(run: RunCommand, destination: str) -> None:
 
 
 @asynccontextmanager
-async def of_server(run: RunCommand, options: argparse.Namespace) -> AsyncIterator[None]:
+async def of_server(
+    run: RunCommand, options: argparse.Namespace, report: Callable[[str], None]
+) -> AsyncIterator[None]:
     """Carry out the `--backupTo` of `psdb up`."""
     if options.backupTo == "none":
         with suppress(*FAILURES):  # the warning then remains, and names this flag
@@ -90,14 +92,19 @@ async def of_server(run: RunCommand, options: argparse.Namespace) -> AsyncIterat
         yield
         return
     store = open_store(options.backupTo)
-    if "://" not in store.name and Path(store.name).is_relative_to(Path(options.dbpath).resolve()):  # noqa: ASYNC240
+    if "://" not in store.name and _is_inside(Path(store.name), Path(options.dbpath)):
         raise UsageError(f"{store.name} is inside --dbpath, and would be lost with it")
-    async with following(run, store, options.keep) as task:
-        task.add_done_callback(_report_fault)
+    async with following(run, store, options.keep, report) as task:
+        task.add_done_callback(partial(_report_fault, report))
         yield
 
 
-def _report_fault(task: asyncio.Task[bool]) -> None:
+def _is_inside(path: Path, directory: Path) -> bool:
+    """Return whether a path, or a link on the way to it, lies in a directory."""
+    return any(one.resolve().is_relative_to(directory.resolve()) for one in (path, *path.parents))
+
+
+def _report_fault(report: Callable[[str], None], task: asyncio.Task[bool]) -> None:
     """The server keeps running, and its finding shows that the backup has stopped."""
     if not task.cancelled() and task.exception() is not None:
-        print_error(f"stopped: {task.exception()!r}", _TITLE)
+        report(f"stopped: {task.exception()!r}")

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from datetime import timedelta
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from psdb.terminal.errors import UsageError
 from psdb_base import libraries
@@ -17,8 +17,10 @@ from psdb_store.files.durable import make_durable_dirs, replace_file
 from psdb_world.files.file_lock import lock_file
 from psdb_world.real import RealDisk
 
-_REQUEST_TIME: Final = timedelta(minutes=10)
-"""Enough for the largest usual object on a slow link, which several uploads may share."""
+_SILENCE: Final = timedelta(seconds=15)
+_UPLOAD_BYTES: Final = 256 * 1024
+"""A store is silent until an upload has ended. A slow and shared link takes this in `_SILENCE`."""
+_SECRETS: Final = ("AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
 _S3: Final = re.compile(r"s3://([\w.-]+)(?:/([^?#]*))?")
 
 
@@ -106,14 +108,21 @@ class Bucket:
 
     def __init__(self, bucket: str, prefix: str) -> None:
         self.name = f"s3://{bucket}/{prefix}".removesuffix("/")
-        with self._translating():
-            self._store = libraries.obstore.store.S3Store(
-                bucket,
-                prefix=prefix or None,
+        self._bucket, self._prefix = bucket, prefix or None
+        self._clients: dict[timedelta, Any] = {}
+
+    def _client(self, upload_bytes: int = 0) -> Any:
+        """Return a client that soon gives a dead connection up. Its limit cannot be changed."""
+        silence = _SILENCE * 2 ** (upload_bytes // _UPLOAD_BYTES).bit_length()
+        if silence not in self._clients:
+            self._clients[silence] = libraries.obstore.store.S3Store(
+                self._bucket,
+                prefix=self._prefix,
                 # Plain HTTP is used only if the endpoint that the user has given says so.
-                client_options={"allow_http": True, "timeout": _REQUEST_TIME},
+                client_options={"allow_http": True, "read_timeout": silence, "timeout": "1h"},
                 retry_config={"max_retries": 2},
             )
+        return self._clients[silence]
 
     @contextmanager
     def _translating(self) -> Iterator[None]:
@@ -121,30 +130,45 @@ class Bucket:
         try:
             yield
         except (errors.AlreadyExistsError, errors.PreconditionError) as error:
-            raise FileExistsError(str(error)) from None
+            raise FileExistsError(_reason(error)) from None
         except (errors.NotFoundError, FileNotFoundError) as error:
-            raise FileNotFoundError(str(error).partition("\n")[0]) from None
+            raise FileNotFoundError(_reason(error)) from None
         except errors.BaseError as error:
-            raise OSError(str(error).partition("\n")[0]) from None
+            raise OSError(_reason(error)) from None
+        except BaseException as error:
+            if type(error).__name__ != "PanicException":  # which cannot be imported
+                raise
+            remedy = "AWS_ENDPOINT must begin with https:// or http://"
+            raise OSError(f"an AWS_* variable is malformed; {remedy}") from None
 
     def folders(self) -> list[str]:
         with self._translating():
-            return sorted(self._store.list_with_delimiter()["common_prefixes"])
+            return sorted(self._client().list_with_delimiter()["common_prefixes"])
 
     def list(self, history: str) -> dict[str, int]:
         with self._translating():
-            rows = self._store.list(history).collect()
+            rows = self._client().list(history).collect()
         return {row["path"].removeprefix(f"{history}/"): row["size"] for row in rows}
 
     def get(self, history: str, name: str) -> bytes:
         with self._translating():
-            return self._store.get(f"{history}/{name}").bytes().to_bytes()
+            return bytes(self._client().get(f"{history}/{name}").bytes())
 
     def create(self, history: str, name: str, data: bytes, *, is_first: bool = False) -> None:
         del is_first
         with self._translating():
-            self._store.put(f"{history}/{name}", data, mode="create", use_multipart=False)
+            client = self._client(len(data))
+            client.put(f"{history}/{name}", data, mode="create", use_multipart=False)
 
     def delete(self, history: str, name: str) -> None:
         with suppress(FileNotFoundError), self._translating():
-            self._store.delete(f"{history}/{name}")
+            self._client().delete(f"{history}/{name}")
+
+
+def _reason(error: Exception) -> str:
+    """Describe a failed request. Of the store's answer, which may quote it, keep only the code."""
+    text = re.sub(r"//[^/\s]*@", "//", re.split(r"[<\n]", str(error))[0])
+    for secret in filter(None, map(os.environ.get, _SECRETS)):
+        text = text.replace(secret, "...")
+    code = re.search(r"<Code>(\w+)</Code>", str(error))
+    return text + (code[1] if code else "")

@@ -20,6 +20,8 @@ from bson.timestamp import Timestamp
 from psdb.archive.objects import Piece
 from psdb.archive.pinned import RunCommand
 from psdb_base.documents.values import Document
+from psdb_base.sharding.shard_versions import CONFIG_SHARD
+from psdb_store.log.entry import LogEntry
 from psdb_store.log.history import entry_times, position_at
 from psdb_store.log.segments import Position, is_noop
 
@@ -42,6 +44,11 @@ def _is_write(line: bytes) -> bool:
         return False
     first = _NAMESPACE.search(line)
     return not first or any(one[1] not in _ROUTINE for one in _NAMESPACE.finditer(line))
+
+
+def _removes_shard(line: bytes) -> bool:
+    effects = LogEntry.parse(line).effects if b'"ns":"config.shards"' in line else ()
+    return any((effect.op, effect.ns) == ("d", "config.shards") for effect in effects)
 
 
 def _time_of(line: bytes) -> int:
@@ -80,6 +87,9 @@ class Tail:
             command |= {"time": Timestamp(*divmod(time, 1 << 32))} if time else {}
             data, has_more = await self._whole(command | self._address)
             lines = data.split(b"\n")[:-1]
+            # The list of shards does not show one that was also added since, or whose name was.
+            if self.name == CONFIG_SHARD and any(map(_removes_shard, lines)):
+                raise GapError("a shard was removed, so its last entries cannot be read")
             self.lines += lines
             self._size += len(data)
             self.has_writes = self.has_writes or any(map(_is_write, lines))

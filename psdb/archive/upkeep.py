@@ -31,7 +31,6 @@ from psdb_world.ports import World
 FAILURES: Final = (CommandError, MongoError, OSError)
 """What a server or a destination can cause. The work is repeated after these."""
 SOON_SECONDS: Final = 0.1
-_CONFIRM_SECONDS: Final = 60.0
 _THREAD: Final = "backup-upkeep"
 _DAY_SECONDS: Final = 86_400
 _RETRY_SECONDS: Final = (5.0, 3600.0)
@@ -69,15 +68,17 @@ class Upkeep:
         self.is_restorable, self.problem = False, ""
         self.is_follower_misplaced, self._following = False, Log(0, 0, 0)
         self.confirmed_at = self._listed_at = -math.inf
-        self._is_due = asyncio.Event()
+        self._is_due, self._is_new_series = asyncio.Event(), asyncio.Event()
         self._damaged: set[str] = set()
 
     def continue_with(self, history: str, following: Log) -> None:
         """Take note that the follower has attached."""
-        self._following, self.is_follower_misplaced = following, False
+        self.is_follower_misplaced = False
         if (history, following.series) != (self._history, self.series):
             self._history, self.series, self.is_restorable = history, following.series, False
+            self._is_new_series.set()
             self._is_due.set()
+        self.note_object(following)
 
     def note_object(self, following: Log) -> None:
         self._following = following
@@ -85,11 +86,13 @@ class Upkeep:
             self._is_due.set()
 
     async def _confirm(self, history: str) -> None:
-        """Wait for the follower's next step, which shows that the server is still the same."""
+        """Wait for the follower's next step, which shows that the server is still the same.
+
+        An outage is waited out here. As a failure, it would lengthen the pause that follows it.
+        """
         began = self._world.clock.monotonic()
-        async with asyncio.timeout(_CONFIRM_SECONDS):
-            while self.confirmed_at < began:  # noqa: ASYNC110 -- it is rare and brief
-                await asyncio.sleep(SOON_SECONDS)
+        while self.confirmed_at < began:  # noqa: ASYNC110 -- the follower's steps are frequent
+            await asyncio.sleep(SOON_SECONDS)
         if history != self._history:
             raise CommandError("the server has been replaced")
 
@@ -99,13 +102,15 @@ class Upkeep:
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._is_due.wait(), _DAY_SECONDS if self.series else None)
             self._is_due.clear()
+            self._is_new_series.clear()
             try:
                 await self._round()
             except FAILURES as error:
                 if not self.problem:
                     self._report(f"a full backup or its upkeep has failed: {describe(error)}")
                 self.problem = describe(error)
-                await asyncio.sleep(pause)
+                with suppress(TimeoutError):  # a new series cannot be restored until the next round
+                    await asyncio.wait_for(self._is_new_series.wait(), pause)
                 pause = min(2 * pause, _RETRY_SECONDS[1])
                 self._is_due.set()
             else:
@@ -130,11 +135,17 @@ class Upkeep:
         chain = history.chain(latest) if latest else []
         self.is_restorable = bool(chain) and chain[-1] == own[-1]
         if not (latest and self.is_restorable) or await self._is_outdated(history, latest, chain):
-            await self._take_full(history.name, own[-1])
+            try:
+                await self._take_full(history.name, own[-1])
+            except OSError:  # the destination may be full
+                await self._prune(history, wholes)
+                raise
             self._is_due.set()
             return
-        await self._merge(history, own)
-        await self._prune(history, wholes)
+        if await self._prune(history, wholes):  # first, because merging needs room
+            self._is_due.set()
+        else:
+            await self._merge(history, own)
 
     async def _is_outdated(self, history: History, full: Full, chain: list[Log]) -> bool:
         if sum(log.size for log in chain[1:]) > max(sum(full.parts.values()), _JOURNAL_BYTES):
@@ -152,10 +163,9 @@ class Upkeep:
 
     async def _take_full(self, history: str, log: Log) -> None:
         pinned = await Pinned.begin(self._run)
-        name = (
-            f"full-{log.series:04}-{log.last}-{pinned.time}-{self._world.random.uuid().hex()[:8]}"
-        )
-        full = Full(pinned.time, log.series, log.last, name, {})
+        wall, time, unique = pinned.wall, pinned.time, self._world.random.uuid().hex()[:8]
+        name = f"full-{log.series:04}-{log.last}-{time}-{wall}-{unique}"
+        full = Full(time, wall, log.series, log.last, name, {})
         numbers, names = count(), list[str]()
 
         async def store(pieces: list[tuple[str, bytes]], *, is_last: bool = False) -> None:
@@ -228,9 +238,12 @@ class Upkeep:
 
     # -- pruning ---------------------------------------------------------------------------------
 
-    async def _prune(self, history: History, wholes: list[Full]) -> None:
-        """Delete what precedes the last full backup that is not after the horizon."""
-        abandoned = wholes[-1].time - (_DAY_SECONDS << 32)
+    async def _prune(self, history: History, wholes: list[Full]) -> bool:
+        """Delete what precedes the last full backup that is not after the horizon.
+
+        Return whether that has outdated the listing.
+        """
+        abandoned = max((one.time for one in wholes), default=0) - (_DAY_SECONDS << 32)
         fulls = [one for one in history.fulls if not one.total and one.time < abandoned]
         logs: list[Log] = []
         horizon = self._horizon(history)
@@ -239,12 +252,12 @@ class Upkeep:
             first = min((one.series, one.log) for one in history.fulls if one.time >= base.time)
             logs = [log for log in history.logs if (log.series, log.last) < first]
             if (earlier or logs) and not await self._is_intact(history, base):
-                self._is_due.set()
-                return
+                return True
             fulls += earlier
         # The last part is first, so that an interruption leaves no backup that seems to lack one.
         parts = [one.part_name(n) for one in fulls for n in sorted(one.parts, reverse=True)]
         await self._delete(history.name, [*parts, *(log.name for log in logs)])
+        return bool(parts or logs)
 
     async def _is_intact(self, history: History, full: Full) -> bool:
         try:

@@ -19,6 +19,7 @@ from psdb.terminal.errors import CommandError, UsageError
 from psdb.terminal.failures import describe
 from psdb.terminal.messages import print_line
 from psdb_base.documents.values import Document
+from psdb_base.errors import Code
 
 
 def declare(flags: Flags) -> None:
@@ -73,4 +74,6 @@ async def _run(client: AsyncMongoClient[Document], command: Document) -> Documen
     try:
         return await client.admin.command(command)
     except PyMongoError as error:
+        if getattr(error, "code", None) == Code.COMMAND_NOT_FOUND:
+            raise CommandError("all servers must run PSDB 0.11 or later") from error
         raise CommandError(describe(error)) from error

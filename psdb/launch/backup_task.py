@@ -17,15 +17,18 @@ if TYPE_CHECKING:
 
 @asynccontextmanager
 async def running(
-    options: argparse.Namespace, connect: Callable[[], LocalChannel | Shard]
+    options: argparse.Namespace,
+    connect: Callable[[], LocalChannel | Shard],
+    report: Callable[[str], None] | None = None,
 ) -> AsyncIterator[None]:
     """Run the backup meanwhile, if one is requested. Raises UsageError for its destination."""
     if not getattr(options, "backupTo", None):
         yield
         return
     channel = connect()
+    run = partial(channel.command, "admin")
     try:
-        async with archive.service.of_server(partial(channel.command, "admin"), options):
+        async with archive.service.of_server(run, options, report or archive.service.to_stderr):
             yield
     finally:
         await channel.close()

@@ -349,7 +349,11 @@ async def _host(
     port: int,
     stopped: asyncio.Event,
 ) -> None:
-    async with backup_task.running(options, lambda: LocalChannel(front.handle, lambda: 0)):
+    def log(text: str) -> None:  # a forked server has no standard error
+        front.world.log.bind(ctx="backup").warning(7100095, "Continuous backup", report=text)
+
+    connect = partial(LocalChannel, front.handle, lambda: 0)
+    async with backup_task.running(options, connect, log if options.fork else None):
         if options.command == "up" and stdout is not None:
             tls = front.world.tls
             suffix = "" if tls is None or tls.accepts_plaintext else "/?tls=true"

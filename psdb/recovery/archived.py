@@ -41,14 +41,15 @@ class Fetched(NamedTuple):
 
 
 class Stretch(NamedTuple):
-    """The values of `--until` from `first` to `last`, and the wall time of the latter."""
+    """The values of `--until` from `first` to `last`, as cluster times and as wall times."""
 
     first: int
+    first_ms: int
     last: int
     last_ms: int
 
     def __str__(self) -> str:
-        first = f"{cluster_text(self.first)} ({wall_text((self.first >> 32) * 1000)})"
+        first = f"{cluster_text(self.first)} ({wall_text(self.first_ms)})"
         return f"from {first} until {cluster_text(self.last)} ({wall_text(self.last_ms)})"
 
 
@@ -61,10 +62,12 @@ def stretches(history: History) -> list[Stretch]:
             with suppress(DamagedError, FileNotFoundError):  # a restore names it
                 last = history.read_log(log)[-1].header
                 break
-        stretch = Stretch(full.time, *_reach(full, last))
+        stretch = Stretch(full.time, full.wall, *_reach(full, last))
         if found and stretch.first <= found[-1].last:
             previous = found.pop()
-            stretch = max(previous, stretch._replace(first=previous.first))
+            stretch = max(
+                previous, stretch._replace(first=previous.first, first_ms=previous.first_ms)
+            )
         found.append(stretch)
     return found
 
@@ -86,8 +89,8 @@ def print_histories(location: str) -> int:
 def _reach(full: Full, last: Header | None) -> tuple[int, int]:
     """Return the latest `--until` that a full backup and the logs up to a record can satisfy."""
     if last is None or last.time < full.time:
-        return full.time, (full.time >> 32) * 1000
-    return last.time + 1, last.wall + 1
+        return full.time, full.wall
+    return last.time + 1, max(last.wall + 1, full.wall)
 
 
 def choose(location: str | None, name: str | None) -> History | None:
@@ -166,12 +169,7 @@ def fetch(
 def _candidates(history: History, limit: Limit | None) -> list[Full]:
     """Return the finished full backups before a limit, the best one first."""
     ended = [one for one in reversed(history.fulls) if one.total]
-    if limit is None or not limit.is_wall:
-        return [one for one in ended if limit is None or one.time <= limit.value]
-    # A name has only the second. A backup of the limit's own second may be too late.
-    second = limit.value // 1000
-    earlier = [one for one in ended if one.time >> 32 < second]
-    return earlier or [one for one in reversed(ended) if one.time >> 32 == second]
+    return [one for one in ended if not (limit and limit.excludes(one.time - 1, one.wall - 1))]
 
 
 def _write_full(
@@ -198,7 +196,7 @@ def _write_logs(
     last: Header | None = None
     chain, missing = history.chain(full), ""
     pending = list(chain)
-    while pending and not (until and last and until.excludes(*_reach(full, last))):
+    while pending and not (until and last and until.excludes(last.time + 1, last.wall + 1)):
         log = pending.pop(0)
         try:
             records = history.read_log(log)

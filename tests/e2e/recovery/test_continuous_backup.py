@@ -5,11 +5,13 @@ import re
 import shutil
 import signal
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.up import signal_process
+from psdb.archive import service
 from psdb.archive.stores import open_store
 from support import tls_kit
 from support.archive_kit import SECRET, Site, s3_server
@@ -36,6 +38,7 @@ def site(tmp_path):
 
 
 def lose(site):
+    site.client.close()  # which would otherwise wait for a server to end its sessions
     for pid in reversed(site.server.tree()):
         signal_process(pid, signal.SIGKILL)
     site.server.process.wait()
@@ -144,6 +147,51 @@ def test_a_time_in_a_gap_is_refused(site):
 
 
 @pytest.mark.long
+def test_a_wall_time_never_restores_a_later_write(site):
+    with site.running(backs_up=False) as client:
+        command = ["backup", site.destination, "--continuous", "--uri", site.server.uri]
+        client.shop.o.insert_one({"_id": 1})
+        before = moment()
+        client.shop.o.insert_one({"_id": 2})
+        with patch.object(service.system, "on_stop_signal", lambda stop: stop()):
+            good(*command)
+    assert "no full backup before" in site.refusal("--until", before)
+    first, last = re.findall(r"\((\S+Z)\)", good("backup", site.destination, "--list"))
+    assert before < first
+    assert [site.restored("--until", time) for time in (first, last)] == [[1, 2]] * 2
+
+
+@pytest.mark.long
+def test_a_shard_that_came_and_went_unseen_is_a_gap(site):
+    with site.running("--shards", "2"):
+        site.write(1)
+    with site.running(backs_up=False) as client:
+        good("scale", "--dbpath", str(site.path), "--shards", "3")
+        client.shop.o.insert_one({"_id": 2})
+        wait_until(lambda: client.admin.command("removeShard", "shard2")["state"] == "completed")
+        command = ["backup", site.destination, "--continuous", "--uri", site.server.uri]
+        with patch.object(service.system, "on_stop_signal", lambda stop: stop()):
+            assert "has a gap" in good(*command)
+    ((earlier, later),) = site.listing().values()
+    assert [site.restored("--until", time) for time in (earlier[1], later[0])] == [[1], [1, 2]]
+
+
+@pytest.mark.long
+def test_a_forked_server_logs_what_is_unsent(site, tmp_path):
+    log = tmp_path / "log"
+    flags = ["--dbpath", str(site.path), "--fork", "--logpath", str(log)]
+    done = run_psdb("up", "--port", "0", *flags, "--backupTo", site.destination)
+    try:
+        wait_until(lambda: any(site.listing().values()))
+        shutil.rmtree(site.destination)
+        with MongoClient(re.search(r"mongodb://\S+", done.stdout)[0]) as client:
+            client.shop.o.insert_one({})
+    finally:
+        signal_process(int(re.search(r"forked process: (\d+)", done.stdout)[1]), signal.SIGTERM)
+    wait_until(lambda: "unsent until the next start" in log.read_text())
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("diverges", [False, True])
 def test_an_earlier_copy_of_the_files_begins_its_own_history(site, tmp_path, diverges):
     with site.running():
@@ -217,6 +265,9 @@ def test_a_destination_that_has_never_worked_is_refused(tmp_path, flags):
     (tmp_path / "file").touch()
     (tmp_path / "backup.json").touch()
     causes = {"file/backup": "Not a directory", "data/b": "inside --dbpath", "": "single backup"}
+    if not flags:
+        (tmp_path / "link").symlink_to("data")
+        causes["link/b"] = "inside --dbpath"
     for destination, cause in causes.items():
         paths = ["--dbpath", str(tmp_path / "data"), "--backupTo", str(tmp_path / destination)]
         done = run_psdb("up", "--port", "0", *paths, *flags)
@@ -285,8 +336,8 @@ def test_s3(tmp_path, monkeypatch):
     with s3_server(tmp_path / "s3", monkeypatch) as s3:
         flags = ("up", "--port", "0", "--dbpath", str(site.path), "--backupTo")
         assert run_psdb(*flags, "s3://no-such-bucket").returncode == 2
-        with monkeypatch.context() as patch:
-            patch.setenv("AWS_SECRET_ACCESS_KEY", f"not-{SECRET}")
+        with monkeypatch.context() as wrong:
+            wrong.setenv("AWS_SECRET_ACCESS_KEY", f"not-{SECRET}")
             refused = run_psdb(*flags, site.destination)
         assert (refused.returncode, SECRET in refused.stderr) == (2, False)
         with site.running() as client:

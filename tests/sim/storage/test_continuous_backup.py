@@ -8,15 +8,17 @@ import re
 
 import pytest
 
-from psdb.archive import objects, upkeep
+from psdb.archive import follower, objects, upkeep
 from psdb.archive.history import History, Log, histories_in
 from psdb.archive.objects import FORMAT, Header, Piece, Record
+from psdb.archive.tails import each
 from psdb.archive.upkeep import Upkeep
 from psdb_store.log.segments import START
 from sim.loop import SimLoop
 from sim.loop import run as run_loop
 from sim.network import Fabric
 from sim.workloads.archive_scenario import MemoryStore, Running, WithContinuousBackup, fetch
+from sim.workloads.workload import Violation
 from sim.world import SimMachine
 from support.sim_backups import all_at, items_of, set_all
 from support.sim_sharded_scripts import run
@@ -30,6 +32,33 @@ def test_a_restore_to_any_listed_time_equals_the_model(seed):
     scenario = WithContinuousBackup(seed)
     scenario.run()
     assert scenario.restores.count >= 3
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_the_scenario_merges_prunes_and_follows_a_new_shard():
+    missing = {"merged", "pruned", "followed the new shard"}
+    for seed in range(100, 105):
+        (scenario := WithContinuousBackup(seed)).run()
+        if not (missing := missing - scenario.achieved()):
+            break
+    assert not missing
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_the_scenario_notices_logs_without_a_common_cut(monkeypatch):
+    async def latest_of_any_log(tails):
+        await each(tail.read() for tail in tails)
+        return max(tail.time for tail in tails) or None
+
+    def run_seeds():
+        for seed in range(5):
+            WithContinuousBackup(seed).run()
+
+    monkeypatch.setattr(follower, "next_cut", latest_of_any_log)
+    with pytest.raises(Violation, match="before its cut"):
+        run_seeds()
 
 
 async def _started(trial, store, keep_seconds=None):
@@ -90,6 +119,46 @@ def test_the_retention_is_stored_and_prunes_only_behind_an_intact_full_backup():
 
 
 @pytest.mark.long
+def test_a_new_history_gets_the_retention_and_a_full_backup_at_once(monkeypatch):
+    monkeypatch.setattr(upkeep, "_RETRY_SECONDS", (3600, 3600))
+
+    async def script(trial):
+        client, store = trial.router_client(), MemoryStore()
+        store.room = 1000  # so that the first full backup fails
+        running = await _started(trial, store, keep_seconds=10**7)
+        assert "no space left" in running.said[0]
+        store.room = math.inf
+        await client.command("admin", {"_psdbBackupReport": store.name, "forget": True})
+        await asyncio.sleep(10)
+        running.kill()
+        assert History(store, histories_in(store)[1]).fulls[0].is_whole
+        assert [History(store, name).keep[1] for name in histories_in(store)] == [10**7] * 2
+
+    run(script)
+
+
+@pytest.mark.long
+def test_a_shorter_retention_makes_room_in_a_full_destination():
+    async def script(trial):
+        client, store = trial.router_client(), MemoryStore()
+        running = await _started(trial, store, keep_seconds=50)
+        await asyncio.sleep(70)
+        await set_all(client, 1)
+        await asyncio.sleep(12)
+        running.kill()
+        first, _second = History(store, histories_in(store)[0]).fulls
+        store.room = store.size
+        await set_all(client, 2, {"k": 0})
+        running = await _started(trial, store, keep_seconds=1)
+        await asyncio.sleep(5)
+        running.kill()
+        assert first not in History(store, histories_in(store)[0]).fulls
+        assert await items_of(trial, *fetch(store, None)) == all_at(1) | {0: 2}
+
+    run(script)
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("lost", [r"-0+1\.zst", r"-0+2\.zst", "-last"])
 def test_the_daily_listing_replaces_a_missing_object(lost, monkeypatch):
     monkeypatch.setattr(upkeep, "_DAY_SECONDS", 40)
@@ -118,7 +187,7 @@ def test_a_day_of_steady_writes_leaves_few_objects():
     world = SimMachine(loop, Fabric(loop, 1), "backup", 1).world()
     work = Upkeep(world, None, store, print)
     work.confirmed_at = math.inf
-    store.create("h", "full-0001-0-9223372036854775807-a-000000-last.zst", b"")
+    store.create("h", "full-0001-0-9223372036854775807-0-a-000000-last.zst", b"")
 
     async def main():
         nonlocal most

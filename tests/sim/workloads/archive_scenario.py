@@ -7,6 +7,7 @@ thresholds are so low that each run merges, takes several full backups, and prun
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 from collections import Counter
 from contextlib import ExitStack, suppress
@@ -18,6 +19,7 @@ from psdb.archive.history import History, histories_in
 from psdb.recovery import archived
 from psdb.recovery.times import Limit
 from psdb_base.errors import Code, MongoError
+from psdb_store.log.history import entry_times
 from psdb_wire.channel import LocalChannel
 from sim.client import ConnectionLost
 from sim.workloads.backup_scenario import LedgerRestores, WithBackups
@@ -32,7 +34,7 @@ _THRESHOLDS = {
     (follower, "STEP_SECONDS"): 0.5,
     (upkeep, "_JOURNAL_BYTES"): 0,
     (upkeep, "_MERGED_OBJECTS"): 3,
-    (upkeep, "_PART_BYTES"): 2000,
+    (upkeep, "_PART_BYTES"): 50_000,
     (upkeep, "_RECENT_OBJECTS"): 1,
     (upkeep, "_RETRY_SECONDS"): (0.2, 1.0),
     (upkeep, "_ROUND_SECONDS"): 1.0,
@@ -44,6 +46,7 @@ class MemoryStore:
 
     Attributes:
         failure: The share of requests with each of those faults.
+        room: The number of bytes that it can hold.
         requests: The number of requests of each kind.
     """
 
@@ -52,7 +55,12 @@ class MemoryStore:
     def __init__(self, rng=None):
         self.objects: dict[tuple[str, str], bytes] = {}
         self.failure, self.requests, self.deleted = 0.0, Counter(), []
+        self.room = math.inf
         self._rng, self._late = rng or random.Random(0), []
+
+    @property
+    def size(self):
+        return sum(map(len, self.objects.values()))
 
     def _serve(self, kind, work):
         self.requests[kind] += 1
@@ -89,6 +97,8 @@ class MemoryStore:
         def work():
             if (history, name) in self.objects:
                 raise FileExistsError(name)
+            if data and self.size + len(data) > self.room:
+                raise OSError("no space left")
             self.objects[history, name] = data
 
         self._serve("create", work)
@@ -156,7 +166,7 @@ class Running:
 
 def fetch(store, until, name=None):
     """Return the arguments with which a `RestoredCluster` restores a history."""
-    disk, limit = SimDisk(0), until and Limit(until, is_wall=False)
+    disk, limit = SimDisk(0), Limit(until, is_wall=False) if type(until) is int else until
     history = History(store, name or histories_in(store)[0])
     found = archived.fetch(history, disk, "", limit, limit, lambda _: None, print)
     return StoredBackup(disk, 0), found.sources, limit
@@ -176,6 +186,7 @@ class ArchiveRestores(LedgerRestores):
         trial.note(f"restorable: {[(one.first >> 32, one.last >> 32) for one in stretches]}")
         trial.check_retention(stretches)
         moments = [m + d for m in self.moments() for d in range(-8, 4)]
+        moments = rng.choice([moments, trial.checked_cuts()])
         listed = [m for m in moments if any(one.first <= m <= one.last for one in stretches)]
         listed += [time for one in stretches for time in (one.first, one.last)]
         for number, until in enumerate([None, *rng.sample(listed, min(3, len(listed)))]):
@@ -239,8 +250,11 @@ class WithContinuousBackup(WithBackups):
         await node.run(direct.command("admin", initiate))
         self.groups[name] = group
         self._background.append(self.guarded(self.supervise(node)))
-        with suppress(ConnectionLost, MongoError):  # otherwise a mover or the final check adds it
-            await client.command("admin", {"addShard": self.host_of(name), "name": name})
+        while not self.stopping:
+            with suppress(ConnectionLost, MongoError):
+                await client.command("admin", {"addShard": self.host_of(name), "name": name})
+                break
+            await asyncio.sleep(0.5)
         self.shards.append(name)
         await client.close()
 
@@ -252,6 +266,38 @@ class WithContinuousBackup(WithBackups):
         expect(await self.followers[0].stop(), self.followers[0].follower.shortfall)
         self.ended = cluster_seconds(self)
         await super().check(workers)
+
+    def checked_cuts(self):
+        """Return the ends of the objects. No later one may have an entry before any of them."""
+        stored = History(self.store, histories_in(self.store)[0])
+        cuts, known = {}, {}
+        for log in stored.logs:
+            for record in stored.read_log(log):
+                if (log.series, record.header.number) in cuts:  # two merged objects overlap
+                    continue
+                for piece, data in record:
+                    cut = known.get((log.series, piece.path), 0)
+                    is_late = data and entry_times(data)[0] <= cut
+                    expect(not is_late, f"{log.name} has an entry of {piece.path} before its cut")
+                    # A new shard's first entries precede the cut, and its registration follows it.
+                    if piece.before.index:
+                        known[log.series, piece.path] = record.header.time
+                cuts[log.series, record.header.number] = record.header.time + 1
+        return list(cuts.values())
+
+    def achieved(self):
+        """Return the kinds of work that the run has covered."""
+        stored = History(self.store, histories_in(self.store)[0])
+        logs, deleted = stored.logs, self.store.deleted
+        members = {piece.path for piece in stored.read_log(logs[-1])[-1].header.pieces}
+        found = {
+            "merged": any(
+                name.startswith("merged") for name in [*deleted, *(x.name for x in logs)]
+            ),
+            "pruned": logs[0][:2] > (1, 0) and stored.fulls[0].time > self.began,
+            "followed the new shard": "late" in members and logs[-1].series == 1,
+        }
+        return {kind for kind, is_done in found.items() if is_done}
 
     def check_retention(self, stretches):
         """Without a gap, each moment of the retention can be restored."""

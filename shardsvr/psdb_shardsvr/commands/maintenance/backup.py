@@ -49,8 +49,14 @@ async def begin(request: Request[Member]) -> Reply:
         "hasPassword": has_password,
         "logEnd": Int64(engine.commit_index),
         "committedAt": Timestamp(*divmod(engine.versions.committed_at, 1 << 32)),
+        "committedWall": _committed_wall(member),
         "entryFormat": engine.raft_log.log_format(),
     }
+
+
+def _committed_wall(member: Member) -> Int64:
+    """Return the wall time of the last committed entry, or the present if that is not retained."""
+    return Int64(member.engine.versions.committed_wall or member.world.clock.now_ms())
 
 
 async def _has_password(member: Member) -> bool:
@@ -91,7 +97,11 @@ async def cut(request: Request[Member]) -> Reply:
         backup.log_end = await engine.log_reader.index_before(timestamp_to_int(time) + 1)
     finally:
         unpin()
-    return {"logEnd": Int64(backup.log_end), "entryFormat": engine.raft_log.log_format()}
+    return {
+        "logEnd": Int64(backup.log_end),
+        "committedWall": _committed_wall(member),
+        "entryFormat": engine.raft_log.log_format(),
+    }
 
 
 async def read(request: Request[Member]) -> Reply:
