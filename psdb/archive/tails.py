@@ -123,10 +123,13 @@ class Tail:
 
 
 async def each(steps: Iterable[Awaitable[None]]) -> None:
-    """Run steps concurrently, and raise the first error only after all have ended."""
-    for result in await asyncio.gather(*steps, return_exceptions=True):
-        if isinstance(result, BaseException):
-            raise result
+    """Run steps concurrently, and raise an error only after all have ended.
+
+    A gap comes last, because a trimmed log may be a foreign one, which only the others can show.
+    """
+    results = await asyncio.gather(*steps, return_exceptions=True)
+    if errors := [one for one in results if isinstance(one, BaseException)]:
+        raise min(errors, key=lambda one: isinstance(one, GapError))
 
 
 async def next_cut(tails: list[Tail]) -> int | None:

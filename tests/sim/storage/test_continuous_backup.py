@@ -11,7 +11,7 @@ import pytest
 from psdb.archive import follower, objects, upkeep
 from psdb.archive.history import History, Log, histories_in
 from psdb.archive.objects import FORMAT, Header, Piece, Record
-from psdb.archive.tails import each
+from psdb.archive.tails import ForeignLogError, Tail, each, next_cut
 from psdb.archive.upkeep import Upkeep
 from psdb_store.log.segments import START
 from sim.loop import SimLoop
@@ -59,6 +59,15 @@ def test_the_scenario_notices_logs_without_a_common_cut(monkeypatch):
     monkeypatch.setattr(follower, "next_cut", latest_of_any_log)
     with pytest.raises(Violation, match="before its cut"):
         run_seeds()
+
+
+def test_a_trimmed_log_does_not_hide_a_foreign_one():
+    async def run_command(command):
+        return {"isForeign": True} if command["member"] == "config" else {"gap": "it is trimmed"}
+
+    tails = [Tail(run_command, name, START, is_routed=True) for name in ("a", "config")]
+    with pytest.raises(ForeignLogError):
+        asyncio.run(next_cut(tails))
 
 
 async def _started(trial, store, keep_seconds=None):
