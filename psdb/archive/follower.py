@@ -22,6 +22,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from bson.int64 import Int64
+
 from psdb.archive import objects
 from psdb.archive.history import SECURED, History, Log
 from psdb.archive.objects import FORMAT, DamagedError, Header, Record
@@ -44,6 +46,10 @@ _UNUSABLE_SECONDS: Final = 60.0
 
 class UnusableError(CommandError):
     """The destination lacks the history that the deployment has recorded."""
+
+
+def _place(log: Log) -> int:
+    return log.series << 32 | log.first
 
 
 class Follower:
@@ -97,6 +103,9 @@ class Follower:
                 began, is_last = self._world.clock.monotonic(), stopping.is_set()
                 pause = await self._try_step()
                 if is_last and (self._problem or (pause and self._upkeep.is_restorable)):
+                    if self._next is not None:
+                        with suppress(*FAILURES):
+                            await self._status(limit=Int64(_place(self._next)))
                     return not self._problem
                 await asyncio.sleep(SOON_SECONDS if is_last and pause else 0)
                 with suppress(TimeoutError):
@@ -135,6 +144,11 @@ class Follower:
             await self._begin_history(status, f"{error}, so a new history begins")
             return False
         except GapError as error:
+            # A trimmed log cannot be compared, so it may be that of an earlier copy of the files.
+            if self._next is not None and _place(self._next) > self._own(status)["limit"]:
+                reason = "another copy of the deployment has continued this history"
+                await self._begin_history(status, f"{reason}, so a new history begins")
+                return False
             self._report(f"the backup has a gap, and needs a new full one: {error}")
             await self._begin_series(self._upkeep.series + 1)
             is_current = False
@@ -189,7 +203,7 @@ class Follower:
 
     async def _begin_series(self, series: int, *, is_first: bool = False) -> None:
         """Store the present end of each log. A full backup from after that makes it restorable."""
-        self._next, status = None, await self._status()
+        self._next, status = None, await self._status(storing=Int64(_place(Log(series, 0, 0))))
         self._tails = [self._tail(name, START, status) for name in status.get("members", [SINGLE])]
         await each(tail.begin_at_end() for tail in self._tails)
         self._time = self._wall = 0
@@ -216,7 +230,8 @@ class Follower:
         self._upkeep.confirmed_at = began
         if cut is None:
             return True
-        status = await self._status()
+        assert self._next is not None
+        status = await self._status(storing=Int64(_place(self._next)))
         if self._adopt_shards(status):  # the new shard may have entries before the cut
             return False
         await self._secure(status)
@@ -267,9 +282,13 @@ class Follower:
         with suppress(FileExistsError):
             await self._blocking(self._store.create, self._history, name, b"")
 
-    async def _status(self) -> Document:
+    async def _status(self, **more: Int64) -> Document:
         """Report the progress, and return the deployment's members and records."""
-        command: Document = {"_psdbBackupReport": self._store.name, "history": self._history}
+        command: Document = {
+            "_psdbBackupReport": self._store.name,
+            "history": self._history,
+            **more,
+        }
         command["problem"] = self._problem or self._upkeep.problem
         command["hasReached"] = self._next is not None
         if self._current_at is not None and self._upkeep.is_restorable:

@@ -20,11 +20,16 @@ from psdb_shardsvr.catalog.settings import BACKUPS, Settings
 from psdb_world.ports import Clock
 
 _SAVE_MS: Final = 60_000
+_RESERVED_LOGS: Final = 30
 _WARNING_SECONDS: Final = 300
 
 
 class BackupRecords:
-    """A record has the `history`, `hasReached`, `external`, and `storedAt` in milliseconds."""
+    """A record has the `history`, `hasReached`, `external`, `limit` and `storedAt`.
+
+    The deployment has stored no log from its `limit` on. A follower raises that in advance, and
+    makes it exact when it stops.
+    """
 
     def __init__(self, settings: Settings, clock: Clock) -> None:
         self._settings, self._clock = settings, clock
@@ -42,7 +47,7 @@ class BackupRecords:
             stored_at = max(stored["storedAt"], reported.get("storedAt", 0))
             rows.append({
                 "name": name,
-                **{field: stored[field] for field in ("history", "hasReached", "external")},
+                **{one: stored[one] for one in ("history", "hasReached", "external", "limit")},
                 "lagSeconds": max(0, self._clock.now_ms() - stored_at) // 1000,
                 "problem": reported.get("problem", ""),
             })  # fmt: skip
@@ -57,6 +62,7 @@ class BackupRecords:
                 "history": history,
                 "hasReached": False,
                 "external": [],
+                "limit": Int64(0),
                 "storedAt": stored_at,
             }
             await self._settings.put((BACKUPS, name), record)
@@ -75,7 +81,11 @@ class BackupRecords:
         if "lagMillis" in progress:
             stored_at = Int64(self._clock.now_ms() - progress["lagMillis"])
         self._reported[name] = {**progress, "storedAt": stored_at}
+        limit = progress.get("limit", stored["limit"])
+        if progress.get("storing", -1) >= limit:
+            limit = progress["storing"] + _RESERVED_LOGS
         record = stored | {
+            "limit": Int64(limit),
             "hasReached": stored["hasReached"] or progress.get("hasReached", False),
             "external": progress.get("external", []),
         }

@@ -192,18 +192,20 @@ def test_a_forked_server_logs_what_is_unsent(site, tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("diverges", [False, True])
-def test_an_earlier_copy_of_the_files_begins_its_own_history(site, tmp_path, diverges):
+@pytest.mark.parametrize("its_log", ["is behind", "differs", "is trimmed"])
+def test_an_earlier_copy_of_the_files_begins_its_own_history(site, tmp_path, its_log):
     with site.running():
         site.write(1)
     shutil.copytree(site.path, tmp_path / "earlier")
     with site.running():
         site.write(2)
     (original,), files = site.listing(), snapshot(Path(site.destination))
-    if diverges:
-        with site.running(path=tmp_path / "earlier", backs_up=False) as client:
+    if its_log != "is behind":
+        with site.running("--oplogSize", "1", path=tmp_path / "earlier", backs_up=False) as client:
             for _ in range(50):
                 client.shop.other.insert_one({})
+            if its_log == "is trimmed":
+                trim(site, tmp_path / "earlier/shard0")
     with site.running("--keep", "1s", path=tmp_path / "earlier"):
         wait_until(lambda: len(site.listing()) == 2)
         site.write(3)

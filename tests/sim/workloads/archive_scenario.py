@@ -247,7 +247,9 @@ class WithContinuousBackup(WithBackups):
         member = {"_id": 0, "host": f"{node.name}:{PORT}"}
         direct = LocalChannel(node.member.handle, lambda: 0)
         initiate = {"replSetInitiate": {"_id": name, "members": [member]}}
-        await node.run(direct.command("admin", initiate))
+        while node.member.replica_set.config is None:
+            with suppress(MongoError):  # the network may refuse its connection to itself
+                await node.run(direct.command("admin", initiate))
         self.groups[name] = group
         self._background.append(self.guarded(self.supervise(node)))
         while not self.stopping:
