@@ -81,7 +81,7 @@ class BackupRecords:
         if "lagMillis" in progress:
             stored_at = Int64(self._clock.now_ms() - progress["lagMillis"])
         self._reported[name] = {**progress, "storedAt": stored_at}
-        limit = progress.get("limit", stored["limit"])
+        limit: int = progress.get("limit") or stored["limit"]
         if progress.get("storing", -1) >= limit:
             limit = progress["storing"] + _RESERVED_LOGS
         record = stored | {
