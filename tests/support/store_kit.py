@@ -194,7 +194,8 @@ def check_lines(disk: SimDisk, *, running: bool = False) -> None:
     """
     files = disk.files()
     if running:
-        segments = [path for path in files if "/journal/" in path and "/rollback/" not in path]
+        own = (path for path in files if not re.search("/(rollback|unlisted)/", path))
+        segments = [path for path in own if "/journal/" in path]
         newest = max(path for path in segments if path.endswith(".jsonl"))
         files[newest] = files[newest].rstrip(b" ")
     for path, data in files.items():

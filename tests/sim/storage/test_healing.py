@@ -336,8 +336,10 @@ class BadDisks(ReplicaScenario):
             return
         disk = node.machine.disk
         part, at = self.rng.choice([("/data/data/", 50), ("/data/journal/", 500)])
-        if "journal" in part and sum(one.priority > 0 for one in set_of(node).config.members) < 2:
-            return  # a journal heals only from a primary, and no other member could become one
+        is_only_candidate = sum(one.priority > 0 for one in set_of(node).config.members) < 2
+        # A damaged journal heals only from a primary, and so does one that no copy reaches.
+        if is_only_candidate and ("journal" in part or node.member.engine.journal.first_index > 1):
+            return
         paths = [path for path in disk.files() if path.startswith(part)]
         if paths := [path for path in paths if len(disk._inode(path).durable.rstrip()) > 3 * at]:
             inode = disk._inode(self.rng.choice(paths))
