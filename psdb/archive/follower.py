@@ -103,7 +103,7 @@ class Follower:
                 began, is_last = self._world.clock.monotonic(), stopping.is_set()
                 pause = await self._try_step()
                 if is_last and (self._problem or (pause and self._upkeep.is_restorable)):
-                    if self._next is not None:
+                    if self._next is not None and not self._problem:  # so it is this server's
                         with suppress(*FAILURES):
                             await self._status(limit=Int64(_place(self._next)))
                     return not self._problem
@@ -138,6 +138,7 @@ class Follower:
         is_attached = self._next is not None and not self._upkeep.is_follower_misplaced
         if not is_attached or self._own(status).get("history") != self._history:
             await self.attach()
+            status = await self._status()
         try:
             is_current = await self._store_writes(status, began)
         except ForeignLogError as error:
