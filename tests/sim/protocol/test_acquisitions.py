@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
 from psdb_base.errors import MongoError
+from psdb_query.stages import output
 from psdb_store.indexes import builds
 from sim.operations.scripted import DB, A, B, C, scripted
 from sim.protocol.steps import (
@@ -88,7 +90,8 @@ async def test_a_stale_router_unites_with_a_collection_that_has_moved(cluster, s
     await stale.command(DB, {"find": "c"})
     await cluster.admin(moveCollection="d.c", toShard=B)
     stages = [*([] if old else [{"$documents": []}]), {"$unionWith": "c"}]
-    await aggregated(stale, source, *stages, ADD)
+    with patch.object(output, "WRITE_BATCH_COUNT_MAX", 1000):  # so it writes before the union
+        await aggregated(stale, source, *stages, ADD)
     assert await stored(cluster, "sums") == numbered([1, 101], n=1) + old
     explained = {"aggregate": source, "pipeline": stages, "cursor": {}}
     assert (await stale.command(DB, {"explain": explained}))["mergeType"] == "router"
