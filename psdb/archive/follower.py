@@ -168,7 +168,7 @@ class Follower:
             await self._begin_history(status, "")
             return
         history = await self._blocking(History, self._store, own["history"])
-        if own["hasReached"] and not (history.logs or history.fulls):
+        if own["hasReached"] and history.is_lost:
             raise UnusableError(
                 f"{self._store.name} has lost the history {history.name}, as an unmounted disk has",
                 f"bring it back, or begin anew after `psdb backup {self._store.name} --forget`",

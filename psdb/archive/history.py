@@ -105,6 +105,14 @@ class History:
             counts |= {one[1]: number + 1} if one[7] else {}
         self.fulls = [Full(*key, parts[key], counts.get(key[-1], 0)) for key in sorted(parts)]
 
+    @property
+    def is_lost(self) -> bool:
+        """Whether nothing remains but what a follower has stored since it was emptied.
+
+        The first log of a series is pruned only behind a full backup.
+        """
+        return not self.fulls and all(log.first for log in self.logs)
+
     def chain(self, full: Full) -> list[Log]:
         """Return the logs that continue a full backup, up to the first that is missing."""
         chain, number = [], full.log

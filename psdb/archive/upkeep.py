@@ -124,7 +124,7 @@ class Upkeep:
         if (name, following.series) != (self._history, self.series):
             return  # another round is due
         own = [log for log in history.logs if log.series == self.series]
-        is_short = not own or own[-1].last + 1 < following.first
+        is_short = not own or history.is_lost or own[-1].last + 1 < following.first
         if is_short or (history.logs[-1].series, history.logs[-1].last) >= self._following[:2]:
             self.is_follower_misplaced = True
         if is_short:

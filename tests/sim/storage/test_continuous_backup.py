@@ -191,6 +191,48 @@ def test_the_daily_listing_replaces_a_missing_object(lost, monkeypatch):
 
 
 @pytest.mark.long
+def test_an_emptied_bucket_gets_no_backup_until_the_user_asks():
+    async def script(trial):
+        client, store = trial.router_client(), MemoryStore()
+        running = await _started(trial, store)
+        await asyncio.sleep(70)
+        store.objects.clear()
+        await set_all(client, 1)  # whose object is stored before the next listing
+        await asyncio.sleep(10)
+        assert any("has lost the history" in line for line in running.said)
+        running.kill()
+        running, strays = await _started(trial, store), dict(store.objects)
+        await set_all(client, 2)
+        await asyncio.sleep(10)
+        assert store.objects == strays
+        assert {name.partition("-")[0] for _, name in strays} == {"log"}
+        await client.command("admin", {"_psdbBackupReport": store.name, "forget": True})
+        await asyncio.sleep(70)
+        assert await running.stop()
+        assert await items_of(trial, *fetch(store, None, histories_in(store)[1])) == all_at(2)
+
+    run(script)
+
+
+@pytest.mark.long
+def test_a_follower_that_could_not_compare_the_logs_claims_none_of_their_objects(monkeypatch):
+    async def unreachable(_tails):
+        raise OSError("a shard is down")
+
+    async def script(trial):
+        client, store = trial.router_client(), MemoryStore()
+        report = {"_psdbBackupReport": store.name}
+        assert await (await _started(trial, store)).stop()
+        # An earlier copy of the deployment's files has such a record.
+        await client.command("admin", report | {"history": histories_in(store)[0], "limit": 1})
+        monkeypatch.setattr(follower, "next_cut", unreachable)
+        assert not await (await _started(trial, store)).stop()
+        assert [row["limit"] for row in (await client.command("admin", report))["backups"]] == [1]
+
+    run(script)
+
+
+@pytest.mark.long
 def test_a_day_of_steady_writes_leaves_few_objects():
     store, loop, most = MemoryStore(), SimLoop(1, seconds_max=100_000), 0
     world = SimMachine(loop, Fabric(loop, 1), "backup", 1).world()
