@@ -24,7 +24,7 @@ SHARED_SECTIONS: Final = {
     "Server options": SERVERS,
     "Storage options": ("up", "shardsvr", "configsvr"),
     "Connection options": ("initiate", *CLIENTS),
-    "Address options": ("dashboard", *CLIENTS),
+    "Address options": CLIENTS,
     "Transfer options": ("export", "import"),
 }
 """Options that all commands of a group have in common are listed once, under these headings."""
@@ -56,7 +56,8 @@ def page() -> str:
         if rows[name]:
             parts.append(_table("Argument", rows[name]))
         if links[name]:
-            parts.append(f"It also takes the {' and the '.join(links[name])}.\n")
+            listed = " and ".join(", ".join(links[name]).rsplit(", ", 1))
+            parts.append(f"It also takes the {listed}.\n")
     for title, common in shared.items():
         parts += [f"## {title}\n", _table("Argument", common)]
     return "\n".join(parts)

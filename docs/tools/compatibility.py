@@ -493,7 +493,9 @@ _SEARCH_NOTE = "[supported](search.md)"
 def _section_text(section: Section) -> str:
     parts = [f"\n## {section.title}\n"]
     yes = _by_group(section.of("yes"))
-    if yes:
+    if len(yes) == 1:
+        parts.append(f"Supported: {yes[0][1]}.\n")
+    elif yes:
         parts.append(_table("Group", "Supported", yes))
     partly = [(code(entry.name), entry.note) for _group, entry in section.of("partly")]
     if partly:

@@ -25,38 +25,54 @@ HEAD: Final = """# Python API
 [Other test runners](../guides/other-runners.md#python) and [Fault injection](../guides/faults.md).
 """
 DEPLOYMENTS: Final = (Standalone, ReplicaSet, ShardedCluster)
+SHARED_SECTIONS: Final = {
+    "Common members": DEPLOYMENTS,
+    "Network faults": (ReplicaSet, ShardedCluster),
+}
+"""Members that all classes of a group inherit are listed once, under these headings."""
 _SECTION: Final = re.compile(r"(?m)^(Args|Attributes|Raises|Returns|Yields):\n((?: {4}.*\n?)+)")
 
 
 def page() -> str:
     classes = (*DEPLOYMENTS, Fault, Clock, Snapshot, DeploymentError)
     assert {cls.__name__ for cls in classes} == set(psdb.testing.__all__)
-    inherited = [_members(cls) for cls in DEPLOYMENTS]
-    common = {
-        name: member
-        for name, member in inherited[0].items()
-        if all(members.get(name) is member for members in inherited)
-    }
+    shared = _shared_members()
     parts = [HEAD]
     for function in (psdb.open, psdb.open_async):
         name = f"psdb.{function.__name__}"
-        syntax = f"```python\n{name}(path=None, *, mongodb_version=None, **options)\n```\n"
-        parts += [f"## {name}\n", syntax, _markdown(function.__doc__)]
+        parts += [f"## {name}\n", _signature(name, function), _markdown(function.__doc__)]
     parts += ["## psdb.OpenError\n", _markdown(psdb.OpenError.__doc__)]
     for cls in classes:
         parts.append(f"## {cls.__name__}\n")
         if cls in DEPLOYMENTS:
             parts.append(_signature(cls.__name__, cls.__init__))
         parts.append(_markdown(cls.__doc__))
-        if cls in DEPLOYMENTS:
-            parts.append("It also has the [common members](#common-members) of all deployments.\n")
+        titles = [title for title, group in SHARED_SECTIONS.items() if cls in group]
+        links = [f"[{title.lower()}](#{title.lower().replace(' ', '-')})" for title in titles]
+        if links:
+            parts.append(f"It also has the {' and '.join(links)}.\n")
         for name, member in _members(cls).items():
-            if common.get(name) is not member:
+            if not any(name in shared[title] for title in titles):
                 parts += _member(f"{cls.__name__}.{name}", member)
-    parts += ["## Common members\n", "Every deployment has these methods and properties.\n"]
-    for name, member in common.items():
-        parts += _member(name, member)
+    for title, members in shared.items():
+        parts.append(f"## {title}\n")
+        for name, member in members.items():
+            parts += _member(name, member)
     return "\n".join(part for part in parts if part)
+
+
+def _shared_members() -> dict[str, dict[str, Any]]:
+    """Return the members of each shared section. A member is in the first that qualifies."""
+    shared: dict[str, dict[str, Any]] = {}
+    for title, group in SHARED_SECTIONS.items():
+        first, *others = map(_members, group)
+        shared[title] = {
+            name: member
+            for name, member in first.items()
+            if all(members.get(name) is member for members in others)
+            and not any(name in earlier for earlier in shared.values())
+        }
+    return shared
 
 
 def _members(cls: type) -> dict[str, Any]:
@@ -81,11 +97,17 @@ def _member(title: str, member: Any) -> list[str]:
 
 
 def _signature(name: str, function: Callable[..., Any]) -> str:
-    """Format a call signature without `self` and without parameter types."""
+    """Format a call signature without `self` and without parameter types.
+
+    Only methods show their result, because the functions return classes that are not public.
+    """
     signature = inspect.signature(function)
-    parameters = [p.replace(annotation=p.empty) for p in list(signature.parameters.values())[1:]]
+    parameters = [
+        p.replace(annotation=p.empty) for p in signature.parameters.values() if p.name != "self"
+    ]
     returned = signature.return_annotation
-    arrow = "" if returned in ("None", signature.empty) else f" -> {returned}"
+    is_omitted = returned in ("None", signature.empty) or "self" not in signature.parameters
+    arrow = "" if is_omitted else f" -> {returned}"
     return f"```python\n{name}{inspect.Signature(parameters)}{arrow}\n```\n"
 
 

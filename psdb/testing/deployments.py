@@ -395,8 +395,8 @@ class ReplicaSet(_MultiServerDeployment):
     Args:
         members: The number of members.
         port: The port of the first member, or 0 for any free port.
-        durability: "none" acknowledges writes before they reach the disk.
-        parameters: Server parameters by name, as for `--setParameter`.
+        durability: As for `Standalone`.
+        parameters: As for `Standalone`.
         mongodb_version: As for `Standalone`.
         users: As for `Standalone`.
         member_config: Fields of each member's configuration, in the order of `members`. For
@@ -463,8 +463,8 @@ class ShardedCluster(_MultiServerDeployment):
         routers: The number of routers.
         config_servers: The number of config servers.
         port: The port of the first router, or 0 for any free port.
-        durability: "none" acknowledges writes before they reach the disk.
-        parameters: Server parameters by name, as for `--setParameter`.
+        durability: As for `Standalone`.
+        parameters: As for `Standalone`.
         mongodb_version: As for `Standalone`.
         users: As for `Standalone`.
         member_config: As for `ReplicaSet`. It applies to each shard.

@@ -51,6 +51,14 @@ def test_the_python_reference_lists_every_public_member() -> None:
             assert member[0] == "_" or member in headings or f"{name}.{member}" in headings
 
 
+def test_the_python_reference_shows_every_argument_of_open() -> None:
+    page = generate.python_reference.page()
+    for name in ("open", "open_async"):
+        assert (
+            f"psdb.{name}(path=None, *, mongodb_version=None, read_only=False, **options)" in page
+        )
+
+
 def test_refusals_are_mongodb_errors_with_a_code(answers: Any) -> None:
     texts = [text for section in answers.values() for text in section.values() if text]
     assert texts
