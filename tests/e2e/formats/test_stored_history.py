@@ -1,6 +1,6 @@
 """A continuous backup in the format of commit 25d5b0c5 stays restorable.
 
-`continuous-25d5b0c5.tar.xz` is the history of two shards, with every kind of object that has content.
+`continuous-25d5b0c5.tar.xz` is the history of two shards, with a merged object among its logs.
 Its full backup has the documents 1 and 2. Its logs add 0 and 3 before `MOMENT`. After that, they
 delete 1 and 2 in a transaction across the shards, and add 4 and 5.
 """
