@@ -14,6 +14,7 @@ All sorts are stable.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cmp_to_key, partial
 from operator import itemgetter
 from typing import Any, Final
 
@@ -176,8 +177,11 @@ class Sorter:
             if not plain:
                 return tuple([None if meta is MISSING else meta for meta in metas])
             entries = [self._with_meta(metas, entry) for entry in key_values(doc, plain)]
-        elif len(parts) == 1 and (found := _plain_elements(doc, parts[0].parts, self.collation)):
-            return (min(found) if parts[0].ascending else max(found),)
+        elif len(parts) == 1 and (found := _plain_elements(doc, parts[0].parts)):
+            first = min if parts[0].ascending else max
+            if len(found) == 1 or is_native(found, self.collation):
+                return (first(found),)
+            return (first(found, key=cmp_to_key(partial(order.compare, collation=self.collation))),)
         else:
             entries = key_values(doc, [part.parts for part in parts])
         return entries[0] if len(entries) == 1 else min(paced(entries), key=self.key_of_values)
@@ -401,6 +405,7 @@ def key_values(doc: Document, paths: Sequence[tuple[str, ...]]) -> list[tuple[An
 
 
 _ARRAY: Final = object()
+_IRREGULAR: Final = frozenset((list, type(None)))
 
 
 def _plain_value(doc: Any, path: tuple[str, ...]) -> Any:
@@ -415,8 +420,8 @@ def _plain_value(doc: Any, path: tuple[str, ...]) -> Any:
     return None if value is MISSING else value
 
 
-def _plain_elements(doc: Document, path: tuple[str, ...], collation: Collation | None) -> list[Any]:
-    """Return the keys of a path, if there is one or Python can compare them. Otherwise return [].
+def _plain_elements(doc: Document, path: tuple[str, ...]) -> list[Any]:
+    """Return the keys of a path, if there is one, or none is null or an array. Otherwise return [].
 
     This covers one non-empty array on a path without positions, which `_expand` is slow for.
     """
@@ -430,7 +435,8 @@ def _plain_elements(doc: Document, path: tuple[str, ...], collation: Collation |
         if len(value) > _PLAIN_ELEMENTS_MAX or array_index(name) is not None:
             return []
         value = [element.get(name) if type(element) is dict else None for element in value]
-    return value if len(value) <= _PLAIN_ELEMENTS_MAX and is_native(value, collation) else []
+    is_plain = len(value) <= _PLAIN_ELEMENTS_MAX and _IRREGULAR.isdisjoint(map(type, value))
+    return value if is_plain else []
 
 
 class _PathCursor(Struct):

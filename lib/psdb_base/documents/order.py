@@ -210,7 +210,11 @@ def compare(a: Any, b: Any, collation: Collation | None = None) -> int:
     kind = type(a)
     if kind is type(b):
         if kind is int or kind is Int64 or (kind is str and collation is None):
-            return int(a > b) - int(a < b)
+            return -1 if a < b else 1 if a > b else 0
+        if kind is dict:
+            return _compare_objects(a, b, collation)
+        if kind is list:
+            return _compare_arrays(a, b, collation)
         if kind is float and a == a and b == b:
             return -1 if a < b else 1 if a > b else 0
         if kind is DatetimeMS:
@@ -468,13 +472,7 @@ _KEYS: Final[dict[type, Callable[[Any, Collation | None], bytes]]] = {
 def _compare_same(rank: int, a: Any, b: Any, collation: Collation | None) -> int:
     if rank == RANK_NUMBER:
         return _compare_numbers(a, b)
-    if rank == RANK_OBJECT:
-        return _compare_objects(a, b, collation)
-    if rank == RANK_ARRAY:
-        return _compare_arrays(a, b, collation)
-    if rank == RANK_DATE:
-        a, b = int(a), int(b)
-    elif rank != RANK_BOOL:
+    if rank != RANK_BOOL:
         a, b = _KEYS[type(a)](a, collation), _KEYS[type(b)](b, collation)
     return int(a > b) - int(a < b)
 
@@ -484,23 +482,15 @@ def _compare_objects(
 ) -> int:
     fields = a.items() if len(a) <= CHUNK else paced(a.items())
     for (name, value), (other_name, other) in zip(fields, b.items(), strict=False):
-        left, right = type_rank(value), type_rank(other)
-        if left != right:
-            return -1 if left < right else 1
         if name != other_name:
-            return -1 if name < other_name else 1
-        order = _compare_same(left, value, other, collation)
-        if order:
+            return -1 if (type_rank(value), name) < (type_rank(other), other_name) else 1
+        if order := compare(value, other, collation):
             return order
     return (len(a) > len(b)) - (len(a) < len(b))
 
 
 def _compare_arrays(a: list[Any], b: list[Any], collation: Collation | None) -> int:
     for value, other in zip(a if len(a) <= CHUNK else paced(a), b, strict=False):
-        left, right = type_rank(value), type_rank(other)
-        if left != right:
-            return -1 if left < right else 1
-        order = _compare_same(left, value, other, collation)
-        if order:
+        if order := compare(value, other, collation):
             return order
     return (len(a) > len(b)) - (len(a) < len(b))
