@@ -20,7 +20,7 @@ BY_TIME_AND_METADATA: Final = ("rangeDeletion", "ttl")
 
 
 def encode(rows: Rows, shard_key: KeyPattern | None, by: str | None) -> list[bytes]:
-    """Return the effect of each row. Pre-images need the whole documents."""
+    """Return the effect of each row."""
     c, kind = rows.collection, rows.kind
     if not rows.olds:
         head, end = c.log_insert, b',"upsert":true}' if kind == "upsert" else b"}"
@@ -44,11 +44,12 @@ def encode(rows: Rows, shard_key: KeyPattern | None, by: str | None) -> list[byt
 
 
 def _pre_images(rows: Rows, by: str | None) -> list[bytes]:
-    docs, series = rows.old_docs, rows.collection.options.get("timeseries")
+    docs, series = rows.whole_old_docs(), rows.collection.options.get("timeseries")
     if series and by in BY_TIME_AND_METADATA:
         names = ("_id", series["timeField"], series.get("metaField"))
         return document_lines([{name: doc[name] for name in names if name in doc} for doc in docs])
-    return [document_line(old.raw, doc) for old, doc in zip(rows.olds, docs, strict=True)]
+    pairs = zip(rows.olds, docs, strict=True)
+    return [document_line(old.raw, doc, is_source=old.is_plain) for old, doc in pairs]
 
 
 def _filled(head: bytes, form: bytes, *columns: list[int] | list[bytes]) -> list[bytes]:

@@ -96,7 +96,7 @@ class Changes:
             if self._is_large:
                 c.next_rid = self._next_rid
         if rows.fields is not None:
-            logs_whole = c.keeps_pre_images and writer is not None
+            logs_whole = c.keeps_pre_images and writer is not None and not rows.raws
             rows.decode(None if logs_whole else key_fields(self.indexes, rows, self._shard_key))
         id_keys: list[bytes] = []
         if is_insert:

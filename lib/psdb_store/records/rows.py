@@ -78,6 +78,9 @@ class Rows(Struct):
             )
             self.fields = None if fields is None else frozenset(fields)
 
+    def whole_old_docs(self) -> list[Document]:
+        return self.old_docs if self.fields is None else _decoded(self.olds, None)
+
     def forget_documents(self) -> None:
         """Release the decoded versions, which take several times the memory of their BSON."""
         self.docs, self.old_docs, self.fields = [], [], _NO_FIELDS

@@ -44,7 +44,7 @@ def _try_excerpt(
 ) -> Batch | None:
     """Apply an update to the values on its paths, or return None if the whole is needed."""
     names, along, validated = update.used_fields, update.along, target.validated_fields
-    if names is None or "" in validated:
+    if names is None or "" in validated or target.collection.keeps_pre_images:
         return None
     affected = [index for index in target.collection.secondary if index.depends_on(names)]
     if (keys := indexed_fields(affected)) is None:
