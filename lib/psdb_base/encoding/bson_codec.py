@@ -272,8 +272,8 @@ def _are_shallow(raws: list[bytes], depth_max: int) -> bool:
 def _decode_joined(raws: list[bytes], joined: bytes) -> list[Document] | None:
     options = _WITH_REFERENCES if 0x24 in joined and _REFERENCE.search(joined) else OPTIONS
     try:
-        if len(raws) == 1 and len(joined) < LONG_SCAN_BYTES:
-            doc = _c_decode(joined, options)
+        if len(raws) == 1:
+            doc = (_c_decode if len(joined) < LONG_SCAN_BYTES else _decode_long)(joined, options)
             return [doc] if _c_encode(doc, False, OPTIONS, False) == joined else None
         docs: list[Document] = _c_decode_all(joined, options)
         pace(len(joined) // BYTES_PER_STEP)

@@ -50,7 +50,7 @@ from psdb_base.encoding import bson_codec, decimal_bits
 from psdb_base.encoding.exact_codec import NAMED_DOUBLES, make_regex, regex_options
 from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
-from psdb_base.scheduling.pausing import CHUNK, paced
+from psdb_base.scheduling.pausing import CHUNK, LARGE_BYTES, pace_bytes, paced
 
 EXACT: Final = "$psdbExact"
 """The first field of the exact form."""
@@ -284,6 +284,8 @@ def plain_lines(
         return None
     try:
         if len(docs) == 1:  # the copy releases the rest of orjson's buffer
+            if len(joined) >= LARGE_BYTES:
+                pace_bytes(len(joined))  # it has just been encoded
             lines = [b"%b" % orjson.dumps(docs[0], _hook, _OPTIONS)]
             may_have_null = b"null" in lines[0]
         elif len(joined) >= _SEPARATE_LINE_BYTES * len(docs):

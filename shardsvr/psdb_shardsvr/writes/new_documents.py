@@ -76,17 +76,17 @@ class NewDocuments(Struct):
             decoded: The same documents, if the caller has decoded them.
             fills: Replace empty timestamps by the current cluster time.
         """
-        if target.collection.is_timeseries:
-            pass
-        elif len(raws[0]) < LARGE_BYTES:
+        if not target.collection.is_timeseries:
+            wide = try_wide_document(raws[0]) if len(raws[0]) >= LARGE_BYTES else None
+            if wide is not None and self.is_complete(wide):
+                identifier = wide.id_field["_id"] if wide.id_field else self.new_id()
+                return self.wide(target, "insert", wide, identifier)
             if self.optimizations.allows("bulkInsert"):
-                if not raws[0].startswith(_ID_NAME, _FIRST_NAME_AT):
+                is_small = len(raws[0]) < LARGE_BYTES
+                if is_small and not raws[0].startswith(_ID_NAME, _FIRST_NAME_AT):
                     raws, decoded = self._with_leading_ids(raws, decoded)
                 if plain := try_plain_documents(raws, decoded):
                     return Batch("insert", raws, *plain)
-        elif (wide := try_wide_document(raws[0])) is not None and self.is_complete(wide):
-            identifier = wide.id_field["_id"] if wide.id_field else self.new_id()
-            return self.wide(target, "insert", wide, identifier)
         batch = Batch("insert", list(raws), [{}] * len(raws))
         for at, raw in enumerate(raws):
             try:
