@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
+from psdb_base.documents.order import identical
 from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.encoding import bson_codec
@@ -79,7 +80,7 @@ class StatementCompiler:
         context, query = self._context, self.command.query
         # The script engine of a context remembers whether any statement has needed it.
         is_used = context and context.javascript and context.javascript.may_be_slow
-        if context is None or is_used or query.varies or collation is not self._collation:
+        if context is None or is_used or query.varies or not identical(collation, self._collation):
             context = self._context = query.for_write(collation)
             self._collation = collation
         spec, hint = source["q"], source.get("hint")
