@@ -35,7 +35,7 @@ _OFFSET: Final = re.compile(r"([+-])([0-9]{2})(?::?([0-9]{2}))?\Z")
 _CYCLE_SECONDS: Final = 146_097 * 86_400
 _FIRST_SECOND: Final = -62_135_596_800 + 86_400 * 366
 _LAST_SECOND: Final = 253_402_300_800 - 86_400 * 366
-_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- arithmetic on wall-clock readings
+_MILLISECOND: Final = timedelta(milliseconds=1)
 _UTC_NAMES: Final = frozenset(("Etc/UCT", "Etc/UTC", "Etc/Zulu", "UCT", "UTC", "Zulu"))
 
 
@@ -92,14 +92,15 @@ class Zone:
     def _in_zone(self, ms: int) -> datetime:
         """Return a clock's reading with the rules of its time attached."""
         rules = self._info if ms >= 0 else _unmerged(self.name)
-        return (_EPOCH + timedelta(seconds=_within_zoneinfo(ms // 1000))).replace(tzinfo=rules)
+        epoch = datetime(1970, 1, 1, 0, 0, 0, 0, rules)  # several times as fast as `replace`
+        return epoch + timedelta(0, _within_zoneinfo(ms // 1000))
 
 
 UTC: Final = Zone("UTC", 0, None)
 
 
 def _milliseconds(offset: timedelta | None) -> int:
-    return 0 if offset is None else offset // timedelta(milliseconds=1)
+    return 0 if offset is None else offset // _MILLISECOND
 
 
 def _within_zoneinfo(seconds: int) -> int:

@@ -31,10 +31,10 @@ ABBREVIATIONS: Final[dict[str, int]] = {
 }  # fmt: skip
 """UTC offsets in seconds by abbreviation, including the military zone letters."""
 
-_OFFSET: Final = re.compile(r"(?:GMT)?([+-])([0-9:]*)")
+_OFFSET: Final = re.compile(r"(?:GMT)?([+-])([0-9:]*)\)*")
 _COLONS: Final = re.compile(r"([0-9]{1,2}):([0-9]{1,2})(?::([0-9]{2}))?\Z")
 _DIGITS: Final = re.compile(r"([0-9]{1,2}?)(?:([0-9]{2})([0-9]{2})?)?\Z")
-_WORD: Final = re.compile(r"[A-Za-z0-9/_+-]*")
+_WORD: Final = re.compile(r"([A-Za-z0-9/_+-]*)\)*")
 
 
 class ParsedZone(NamedTuple):
@@ -60,18 +60,11 @@ def read_zone(text: str, start: int) -> ParsedZone:
         seconds = _seconds(offset[2])
         if seconds is not None and offset[1] == "-":
             seconds = -seconds
-        return _skip_closing_parentheses(text, ParsedZone(offset.end(), seconds, ""))
+        return ParsedZone(offset.end(), seconds, "")
     word = _WORD.match(text, start)
     assert word is not None
-    name = word[0].upper()
-    return _skip_closing_parentheses(text, ParsedZone(word.end(), ABBREVIATIONS.get(name), name))
-
-
-def _skip_closing_parentheses(text: str, zone: ParsedZone) -> ParsedZone:
-    end = zone.end
-    while text[end : end + 1] == ")":
-        end += 1
-    return zone._replace(end=end)
+    name = word[1].upper()
+    return ParsedZone(word.end(), ABBREVIATIONS.get(name), name)
 
 
 def _seconds(digits: str) -> int | None:
@@ -79,5 +72,5 @@ def _seconds(digits: str) -> int | None:
     match = _COLONS.match(digits) or _DIGITS.match(digits)
     if match is None:
         return None
-    hours, minutes, seconds = (int(part or 0) for part in match.groups())
-    return hours * 3600 + minutes * 60 + seconds
+    hours, minutes, seconds = match.groups("0")
+    return int(hours) * 3600 + int(minutes) * 60 + int(seconds)

@@ -123,10 +123,12 @@ def _to_parts(expr: Expr, scope: ColumnScope) -> Column:
 
 def _offsets(zone: Zone, instants: Ints) -> Ints:
     """Return the UTC offset at each instant. Only a day with a transition needs one call each."""
-    days, rows = np.unique(instants // MS_DAY, return_inverse=True)
-    at_start = np.fromiter(map(zone.offset_ms, (days * MS_DAY).tolist()), np.int64)
-    at_end = np.fromiter(map(zone.offset_ms, ((days + 1) * MS_DAY).tolist()), np.int64)
-    offsets, changing = at_start[rows], (at_start != at_end)[rows]
+    days = instants // MS_DAY
+    midnights = np.union1d(days, days + 1)
+    at_midnight = np.fromiter(map(zone.offset_ms, (midnights * MS_DAY).tolist()), np.int64)
+    rows = np.searchsorted(midnights, days)
+    offsets = at_midnight[rows]
+    changing = offsets != at_midnight[rows + 1]
     offsets[changing] = list(map(zone.offset_ms, instants[changing].tolist()))
     return offsets
 

@@ -13,6 +13,7 @@ from typing import Final
 
 from bson.decimal128 import Decimal128
 
+from psdb_base.encoding import decimal_bits
 from psdb_query import numeric
 
 BASES: Final = {2: "b", 8: "o", 10: "d", 16: "X"}
@@ -94,13 +95,12 @@ def read_decimal(text: str) -> Decimal128:
         raise NumberSyntaxError("Empty string")
     if _REAL.fullmatch(text) is None:
         raise NumberSyntaxError("Failed to parse string to decimal")
-    value = numeric.decimal128(_TRUNCATING_CONTEXT.create_decimal(text))
-    rounded = numeric.decimal_of(value)
-    if rounded.is_infinite() and not _is_non_finite(text):
+    number = _TRUNCATING_CONTEXT.create_decimal(text)
+    if number and number.adjusted() > numeric.CONTEXT.Emax:
         raise NumberSyntaxError("Conversion from string to decimal would overflow")
-    if rounded.is_zero() and _has_nonzero_digit(text):
+    if not number and _has_nonzero_digit(text):
         raise NumberSyntaxError("Conversion from string to decimal would underflow")
-    return value
+    return numeric.decimal128(number)
 
 
 def _is_non_finite(text: str) -> bool:
@@ -131,4 +131,4 @@ def double_text(value: float) -> str:
 
 def decimal_text(value: Decimal128) -> str:
     """Format a decimal with all its digits. Every kind of NaN is `NaN`."""
-    return "NaN" if numeric.decimal_of(value).is_nan() else str(value)
+    return decimal_bits.text(decimal_bits.parts(value))
