@@ -10,6 +10,7 @@ from typing import Final
 
 QUERY_OPTIMIZATIONS: Final = {
     # Expressions
+    "dateShapes": "Tries only the forms of a date that the positions of its digits permit",
     "mergeEqualities": "Evaluates an `$or` of many equalities of one field as an `$in`",
     "plainPatterns": "Matches a pattern whose backtracking is bounded without a time limit",
     "probeContainers": "Ends the comparison with an object or an array at its first difference",

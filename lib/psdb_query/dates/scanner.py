@@ -84,10 +84,10 @@ class _Scanner:
         self.offset = 0
         self.dates = self.times = self.zones = 0
 
-    def run(self) -> None:
+    def run(self, *, by_shape: bool) -> None:
         """Scan the whole input."""
         text = self.text
-        shape = text.translate(_TO_ZEROS) if len(text) <= _SHAPE_LENGTH_MAX else ""
+        shape = text.translate(_TO_ZEROS) if by_shape and len(text) <= _SHAPE_LENGTH_MAX else ""
         while (char := text[offset := self.offset]) != "\0" and char != "\n":
             end, chosen = offset, None
             for pattern, action in _candidates(shape[offset:]):
@@ -162,7 +162,7 @@ def _year(text: str) -> int:
 
 def _month_of(text: str) -> int:
     """Return the number of the first month named in a token."""
-    return next(month for word in _LETTERS.findall(text) if (month := month_number(word)))
+    return next(filter(None, map(month_number, _LETTERS.findall(text))))
 
 
 def _date(order: str) -> _Action:
@@ -435,22 +435,23 @@ _STRIPPED: Final = " \t\n\r\v\f\0\xa0"
 """Characters that are stripped from both ends of the input."""
 
 
-def scan_date(text: str, zone: Zone) -> int:
+def scan_date(text: str, zone: Zone, *, by_shape: bool = False) -> int:
     """Parse a free-form date string and return epoch milliseconds.
 
+    `by_shape` is the switch `dateShapes`.
     Raises ConversionFailure (241) if the string is invalid.
     """
     if _ISO_8601.fullmatch(text) and (ms := iso_instant(text, zone)) is not None:
         return ms
-    return _scan(text, zone)
+    return _scan(text, zone, by_shape=by_shape)
 
 
-def _scan(text: str, zone: Zone) -> int:
+def _scan(text: str, zone: Zone, *, by_shape: bool = False) -> int:
     scan = _Scanner(text)
     scan.text = scan.text.strip(_STRIPPED) + "\0\0\0"
     if scan.text[0] == "\0":
         scan.add_error("Empty string")
         scan.parsed.check(0, has_date=False)
-    scan.run()
+    scan.run(by_shape=by_shape)
     adjusted = None if scan.relative is None else scan.relative.apply(scan.parsed.local())
     return scan.parsed.instant(zone, adjusted)

@@ -188,7 +188,8 @@ class Pipeline:
 
     def compute(self):
         sized = {"$size": {"$ifNull": [("$a", "$r"), []]}}
-        value = (self.operand(), 1, {"$ifNull": [self.operand(), 2]}, sized)
+        day = {"$dayOfYear": {"$toDate": ("2.1.2024 10:30", "Jan 3, 2024")}}
+        value = (self.operand(), (1, day), {"$ifNull": [self.operand(), 2]}, sized)
         self.add(Repeat({("$set", "$addFields"): {("n", "s", "e", "w"): value}}, 1, 2))
 
     def project(self):

@@ -1,6 +1,7 @@
 """The shortcuts for regular date strings give the results and errors of the general parsers."""
 
 import random
+from functools import partial
 
 import pytest
 
@@ -57,7 +58,7 @@ def test_formats(form, monkeypatch):
     assert found == [outcome(format_parser.read_date, *case) for case in cases]
 
 
-def test_the_shape_of_a_text_keeps_each_form_that_matches_it(monkeypatch):
+def test_the_shape_of_a_text_keeps_each_form_that_matches_it():
     rng = random.Random(3)
     words = [*"-/.:,+ Tt@W", " ", "Jan", "sept", "IV", "pm", "a.m.", "GMT", "th", "monday", "days"]
 
@@ -67,8 +68,7 @@ def test_the_shape_of_a_text_keeps_each_form_that_matches_it(monkeypatch):
     usual = ["{d}.{m}.{Y} {H}:{M}:{S}", "{m}/{d}/{Y}", "{Y}{m}{d}T{H}{M}{S}", "{d}-Jan-{Y} {H}.{M}"]
     texts = [rng.choice(usual).format_map(parts(rng)) for _ in range(500)]
     texts += ["".join(piece() for _ in range(rng.randint(1, 7))) for _ in range(3000)]
-    found = [outcome(scanner.scan_date, text, ZONES[0]) for text in texts]
-    monkeypatch.setattr(scanner, "_SHAPE_LENGTH_MAX", 0)
+    found = [outcome(partial(scanner.scan_date, by_shape=True), text, ZONES[0]) for text in texts]
     assert found == [outcome(scanner.scan_date, text, ZONES[0]) for text in texts]
 
 

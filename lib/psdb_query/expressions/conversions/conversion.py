@@ -23,6 +23,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from psdb_base.documents.values import MISSING, raw_bytes
+from psdb_base.encoding import decimal_bits
 from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
@@ -104,7 +105,7 @@ class TargetType(Struct, frozen=True):
     """The target of a conversion: a type name and, for binData, a subtype and a format.
 
     The subtype is validated only if the conversion needs it, and the format only if there is an
-    input.
+    input. `by_shape` is the switch `dateShapes`.
     """
 
     type: str
@@ -112,6 +113,11 @@ class TargetType(Struct, frozen=True):
     form: Any = None
     byte_order: Any = None
     base: int | None = None
+    by_shape: bool = False
+
+    def in_context(self, ctx: CompileContext) -> TargetType:
+        is_date = self.type == "date"
+        return replace(self, by_shape=True) if is_date and ctx.uses("dateShapes") else self
 
 
 _TO_STRING: Final = TargetType("string", form="auto")
@@ -224,7 +230,7 @@ def _decimal_of_double(value: Any, _target: TargetType) -> Decimal128:
 
 
 def _decimal_of_integer(value: Any, _target: TargetType) -> Decimal128:
-    return Decimal128(str(int(value)))
+    return decimal_bits.parse(str(int(value)))
 
 
 # Dates, ObjectIds, strings and binData
@@ -236,8 +242,8 @@ def _date_of_number(value: Any, _target: TargetType) -> DatetimeMS:
     return DatetimeMS(_truncated(value, _LONG_BOUNDS))
 
 
-def _date_of_text(value: Any, _target: TargetType) -> DatetimeMS:
-    return DatetimeMS(scan_date(value, UTC))
+def _date_of_text(value: Any, target: TargetType) -> DatetimeMS:
+    return DatetimeMS(scan_date(value, UTC, by_shape=target.by_shape))
 
 
 def _object_id_of_text(value: Any, _target: TargetType) -> ObjectId:
@@ -440,7 +446,7 @@ def _compile_convert(spec: Any, ctx: CompileContext) -> Expr:
     operands = compile_named(spec, ctx, _CONVERT)
     input_value = operands["input"].evaluate
     form = operands.get("format", constant(None))
-    read_target = _target_reader(operands["to"], form)
+    read_target = _target_reader(operands["to"], form, ctx)
     byte_order = operands.get("byteOrder")
     base = operands.get("base")
     on_error = operands.get("onError")
@@ -471,7 +477,9 @@ def _compile_convert(spec: Any, ctx: CompileContext) -> Expr:
     return derive(evaluate, operands.values())
 
 
-def _target_reader(to: Expr, form: Expr) -> Callable[[Any, Env], TargetType | None]:
+def _target_reader(
+    to: Expr, form: Expr, ctx: CompileContext
+) -> Callable[[Any, Env], TargetType | None]:
     """Return a function that evaluates the target, without validating its format.
 
     Constant operands are parsed once. If they are invalid, the error is raised for each document,
@@ -485,9 +493,10 @@ def _target_reader(to: Expr, form: Expr) -> Callable[[Any, Env], TargetType | No
     if not (to.is_constant and form.is_constant):
         return read
     try:
-        constant_target = _target_operand(to.value, form.value)
+        target = _target_operand(to.value, form.value)
     except MongoError:
         return read
+    constant_target = target and target.in_context(ctx)
     return lambda _doc, _env: constant_target
 
 
@@ -581,7 +590,7 @@ def _subtype_operand(value: Any) -> int:
 
 def _short_form(name: str, target: TargetType) -> Operator:
     @cache
-    def operator(version: Version) -> Operator:
+    def operator(version: Version, target: TargetType) -> Operator:
         return unary(
             name, lambda value: None if is_nullish(value) else convert(value, target, version)
         )
@@ -589,7 +598,7 @@ def _short_form(name: str, target: TargetType) -> Operator:
     def compile_short(spec: Any, ctx: CompileContext) -> Expr:
         if type(spec) is list and len(spec) != 1:
             raise MongoError(50723, f"{name} requires a single argument, got {len(spec)}")
-        return operator(ctx.version).compile(spec, ctx)
+        return operator(ctx.version, target.in_context(ctx)).compile(spec, ctx)
 
     return Operator(compile_short)
 

@@ -100,6 +100,7 @@ def _compile_from_string(spec: Any, ctx: CompileContext) -> Expr:
     read_zone = zone_reader(operands)
     on_null = operands.get("onNull")
     on_error = operands.get("onError")
+    by_shape = form is None and ctx.uses("dateShapes")
 
     def evaluate(doc: Any, env: Env) -> Any:
         value = date_string(doc, env)
@@ -114,7 +115,9 @@ def _compile_from_string(spec: Any, ctx: CompileContext) -> Expr:
             _check_date_string(value)
             if zone is None or (text is None and form is not None):
                 return None
-            return _read(value, zone, text)
+            if text is None:
+                return DatetimeMS(scan_date(value, zone, by_shape=by_shape))
+            return DatetimeMS(read_date(value, zone, text))
         except MongoError as error:
             if on_error is None or error.code != Code.CONVERSION_FAILURE:
                 raise
@@ -130,12 +133,6 @@ def _check_date_string(value: Any) -> None:
             "$dateFromString requires that 'dateString' be a string, "
             f"found: {type_name(value)} with value {value_text(value)}",
         )
-
-
-def _read(text: str, zone: Zone, format_text: str | None) -> DatetimeMS:
-    if format_text is None:
-        return DatetimeMS(scan_date(text, zone))
-    return DatetimeMS(read_date(text, zone, format_text))
 
 
 OPERATORS: Final[dict[str, Operator]] = {
