@@ -76,6 +76,8 @@ def load(db: Database) -> None:
         db.series.insert_many(
             {"t": DatetimeMS(n), "m": {"g": n % GROUPS}, "v": n} for n in range(MANY_DOCUMENTS)
         )
+        start = db.command("ping")["operationTime"]
+        db.watched.insert_many(row | {"start": start} for row in _rows(4000))
         db.wide.insert_many(row | {f"f{n}": n for n in range(100)} for row in _rows(GROUPS))
     db.large.create_index("k")
     db.large.create_index(["g", "v"])
@@ -129,6 +131,12 @@ def _insert_and_read_oplog(db: Database) -> None:
     db.client.local["oplog.rs"].find_one({}, {"ts": 1}, sort=[("$natural", -1)])
 
 
+def _watch_one_key(db: Database) -> None:
+    start = db.watched.find_one()["start"]
+    with db.watched.watch([match(**{"documentKey._id": 3999})], start_at_operation_time=start) as s:
+        next(s)
+
+
 def _scan_fields(db: Database) -> None:
     for field in ("$v", "$k", "$g", "$text0", "$text1", "$text2"):
         list(db.long.aggregate([total(field)]))
@@ -169,6 +177,7 @@ CASES = {
         {"$group": {"_id": "$k", **{f"s{n}": {"$sum": {"$add": ["$v", n]}} for n in range(20)}}},
         on="many",
     ),
+    "eventKeys": Case("A stream that keeps one of 4,000 inserts by its key", _watch_one_key),
     "fastPath": Case("Find by `_id`", lambda db: db.large.find_one(7)),
     "gatheredCalls": pipeline(
         "`$function` for each document",
@@ -207,6 +216,12 @@ CASES = {
     "vectorized": pipeline("Group a collection", total(by="$g")),
     "wideDocuments": Case("Insert 100,000 fields", lambda db: _insert(db, [WIDE])),
     # Rewrites
+    "dateShapes": pipeline(
+        "`$toDate` of text such as `31.01.2024`",
+        total(
+            {"$year": {"$toDate": {"$concat": ["31.01.", {"$toString": {"$add": ["$k", 1000]}}]}}}
+        ),
+    ),
     "mergeEqualities": pipeline(
         "`$or` of 500 equalities",
         {"$match": {"$expr": {"$or": [{"$eq": ["$v", n]} for n in range(500)]}}},

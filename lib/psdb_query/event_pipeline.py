@@ -63,7 +63,7 @@ class EventPipeline:
             spec[1:], context, database=database, collection=collection or "", place="internal"
         )
         self.passes = not self._rest.stages
-        self.prefilter = Prefilter(self._rest.stages)
+        self.prefilter = Prefilter(self._rest.stages, context)
         self.splits = SPLIT in spec[-1]
 
     async def run(self, events: Batch, run: Run) -> Batch:

@@ -1,10 +1,10 @@
 """Predicate pushdown for change streams: rejecting an event by its header before it is built.
 
-The header of an event is its `ns` and its `operationType`; once an entry is parsed, its
-`documentKey` is known too, although its images are not. The leading stages of a pipeline are
-evaluated partially, on the header alone. A projection adds the fields that it computes from known
-ones, and a `$match` contributes the conditions on known fields. The evaluation ends before a stage
-that could fail on the unknown fields, because skipping the event would hide that error.
+The header of an event is its `ns` and its `operationType`. Its `documentKey` costs more to read,
+but far less than its images. The leading stages of a pipeline are evaluated partially, on the
+header alone. A projection adds the fields that it computes from known ones, and a `$match`
+contributes the conditions on known fields. The evaluation ends before a stage that could fail on
+the unknown fields, because skipping the event would hide that error.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Final
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.scheduling.pausing import paced
+from psdb_query.context import CompileContext
 from psdb_query.expressions.core import OBJECT_LITERAL, Expr
 from psdb_query.filters import tree
 from psdb_query.filters.filter import Filter, walk
@@ -39,10 +40,13 @@ class Prefilter:
 
     Attributes:
         is_useful: Whether it can reject any event.
+        reads_keys_first: Whether to try `rejects_key` before an entry is parsed.
         rejects: A cached function of an event's `operationType` and its dotted namespace.
     """
 
-    def __init__(self, stages: Sequence[Stage], *, knows_key: bool = False) -> None:
+    def __init__(
+        self, stages: Sequence[Stage], ctx: CompileContext, *, knows_key: bool = False
+    ) -> None:
         self._steps: list[_Step] = []
         self._known = _HEADER | {_KEY} if knows_key else _HEADER
         self.is_useful = False
@@ -53,8 +57,9 @@ class Prefilter:
         self._keyed: Prefilter | None = None
         paths = (path for stage in stages[:_STAGES_MAX] for path in paced(stage.reads))
         if not knows_key and any(path.partition(".")[0] == _KEY for path in paths):
-            self._keyed = Prefilter(stages, knows_key=True)
+            self._keyed = Prefilter(stages, ctx, knows_key=True)
             self.is_useful = self._keyed.is_useful
+        self.reads_keys_first = bool(self._keyed) and self.is_useful and ctx.uses("eventKeys")
 
     def rejects_key(self, kind: str, ns: str, key: Document | None) -> bool:
         """Like `rejects`, given the `documentKey` of an event that has one."""

@@ -20,6 +20,7 @@ DISABLED: Final = "disabledOptimizations"
 type Name = Literal[
     "bsonBlocks",
     "bulkInsert",
+    "eventKeys",
     "fastPath",
     "gatheredCalls",
     "oplogShortcuts",
@@ -37,6 +38,7 @@ type Name = Literal[
 OPTIMIZATIONS: Final[dict[Name, str]] = {
     "bsonBlocks": "Reads evicted documents from derived BSON blocks instead of JSON lines",
     "bulkInsert": "Checks, indexes and logs the documents of an insert together",
+    "eventKeys": "Does not parse a log entry if a change stream rejects all its document keys",
     "fastPath": "Serves a repeated request without parsing it",
     "gatheredCalls": "Sends the script calls of many documents to the script process together",
     "oplogShortcuts": "Caches the oplog's count and last entry, and skips unread operations",

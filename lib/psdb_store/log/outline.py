@@ -5,11 +5,11 @@ Decoding an outline steps over the documents without building them. `entry` desc
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final, TypedDict
 
 from msgspec import Struct, convert, field, json
 
-from psdb_store.log.entry import LogEntry
+from psdb_store.log.entry import Effect, LogEntry
 
 
 class _Skipped(Struct, frozen=True, gc=False):
@@ -67,3 +67,27 @@ decode_outline: Final = json.Decoder(Outline).decode
 
 def outline_of(entry: LogEntry) -> Outline:
     return convert(entry.body, Outline)
+
+
+_IdOnly = TypedDict("_IdOnly", {"_id": Any, "$psdbExact": str}, total=False)
+
+
+class _KeyOnly(TypedDict, total=False):
+    op: str
+    ns: str
+    ui: str
+    k: Any
+    o: _IdOnly
+    diff: _Skipped
+
+
+class _KeysOnly(TypedDict):
+    effects: list[_KeyOnly]
+
+
+_decode_keys: Final = json.Decoder(_KeysOnly).decode
+
+
+def keyed_effects(line: bytes) -> list[Effect]:
+    """Return the effects of an entry, without more of their documents than `document_key` reads."""
+    return LogEntry(line, dict(_decode_keys(line))).effects

@@ -252,6 +252,11 @@ def headers_of(entry: Outline) -> set[tuple[str, str]] | None:
     return headers
 
 
+def key_of(effect: Effect) -> tuple[str, str, Document]:
+    """Return the kind, the namespace and the document key of a change to a document."""
+    return _kind_of(effect.op, has_diff="diff" in effect.body), effect.ns, effect.document_key
+
+
 def _is_hidden(ns: str, origin: str) -> bool:
     return origin in _MOVES or ns.partition(".")[0] in _INTERNAL
 
@@ -297,8 +302,8 @@ def _place(entry: LogEntry, effect: Effect, at: int) -> int:
 
 @pausable
 def _of_document(entry: LogEntry, effect: Effect, place: int) -> Change:
-    kind = _kind_of(effect.op, has_diff="diff" in effect.body)
-    return Change(entry, effect, place, kind, key=effect.document_key, uuid=effect.uuid)
+    kind, _, key = key_of(effect)
+    return Change(entry, effect, place, kind, key=key, uuid=effect.uuid)
 
 
 def _of_shard_key(entry: LogEntry, effect: Effect, place: int) -> Change:

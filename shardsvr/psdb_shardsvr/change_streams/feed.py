@@ -16,6 +16,7 @@ from collections.abc import Callable
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.resume_tokens import history_lost
 from psdb_base.scheduling.pausing import (
@@ -27,9 +28,9 @@ from psdb_base.scheduling.pausing import (
 )
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
-from psdb_shardsvr.change_streams.events import Change, changes_of, headers_of
+from psdb_shardsvr.change_streams.events import Change, changes_of, headers_of, key_of
 from psdb_store.log.entry import LogEntry
-from psdb_store.log.outline import decode_outline, outline_of
+from psdb_store.log.outline import decode_outline, keyed_effects, outline_of
 from psdb_store.log.spans import Span, span_of
 from psdb_store.transactions.prepared import KINDS
 
@@ -70,7 +71,7 @@ class ParsedEntry:
     """
 
     __slots__ = (
-        "_changes", "_entry", "_line", "headers", "index", "is_mark", "prepares",
+        "_changes", "_entry", "_keys", "_line", "headers", "index", "is_mark", "prepares",
         "size", "span", "time", "transaction", "undecided",
     )  # fmt: skip
 
@@ -84,6 +85,7 @@ class ParsedEntry:
         if outline.format == 1 and kind != "noop" and kind != "config":
             raise history_lost()
         self._changes: list[Change] | None = None
+        self._keys: list[tuple[str, str, Document]] | None = None
         self.index = index
         self.time, self.undecided = outline.time, outline.undecided
         self.span = Span(self.time, outline.count, outline.batch)
@@ -113,6 +115,13 @@ class ParsedEntry:
         if self._changes is None:
             self._changes = changes_of(self._parsed())
         return self._changes
+
+    @pausable
+    def keys(self) -> list[tuple[str, str, Document]] | None:
+        """Return the `key_of` each effect, or None once it is parsed, when they save nothing."""
+        if self._keys is None and self._entry is None:
+            self._keys = list(map(key_of, keyed_effects(self._line)))
+        return self._keys if self._entry is None else None
 
     @property
     def scopes(self) -> list[str]:

@@ -12,7 +12,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
 from psdb_base.identifiers import resume_tokens
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX, YIELD_DOCUMENTS
-from psdb_base.scheduling.pausing import pausable
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.context import Env
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
 from psdb_query.event_prefilter import Prefilter
@@ -233,18 +233,21 @@ class ChangeStreamSource:
                 return
         raise resume_tokens.not_found(found[0].data)
 
+    @pausable
     def _skips(self, entry: ParsedEntry) -> bool:
-        """Return whether an entry's headers show that it has no event for this stream."""
+        """Return whether an entry's headers or keys show that it has no event for this stream."""
         if entry.headers is None:
             return False
         # A router checks the event that it resumes after against its stages, so it must get it.
-        may_reject = entry.span.first > self._start_time
+        may_reject, prefilter, kept = entry.span.first > self._start_time, self._prefilter, set()
         for kind, ns in entry.headers:
             db, _, collection = ns.partition(".")
             if watches(self._wanted, db, collection):
-                if not (may_reject and self._prefilter.rejects(kind, ns)):
-                    return False
-        return True
+                if not (may_reject and prefilter.rejects(kind, ns)):
+                    kept.add(ns)
+        if kept and may_reject and prefilter.reads_keys_first and (keys := entry.keys()):
+            return all(prefilter.rejects_key(*one) for one in paced(keys, 4) if one[1] in kept)
+        return not kept
 
     @pausable
     def _skips_key(self, change: Change) -> bool:

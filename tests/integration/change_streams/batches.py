@@ -1,4 +1,6 @@
-"""Reads the end of a change stream without a driver's cursor, which would hide the batches."""
+"""Reads the events and the batches of a change stream."""
+
+import time
 
 
 def last_batches(collection):
@@ -13,3 +15,14 @@ def last_batches(collection):
             cursor = db.command(more, session=session)["cursor"]
             batches.append(([e["operationType"] for e in cursor["nextBatch"]], bool(cursor["id"])))
     return [batch for batch in batches if batch != ([], True)]
+
+
+def take(stream, count):
+    """Return the next events, or fewer if the stream ends."""
+    events = []
+    deadline = time.monotonic() + 10
+    while len(events) < count and stream.alive and time.monotonic() < deadline:
+        event = stream.try_next()
+        if event is not None:
+            events.append(event)
+    return events

@@ -12,21 +12,10 @@ from pymongo import MongoClient
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
-from integration.change_streams.batches import last_batches
+from integration.change_streams.batches import last_batches, take
 from support.errors import code_of
 
 Db = Database[dict[str, Any]]
-
-
-def take(stream: Any, count: int) -> list[dict[str, Any]]:
-    """Return the next events, or fewer if the stream ends."""
-    events = []
-    deadline = time.monotonic() + 10
-    while len(events) < count and stream.alive and time.monotonic() < deadline:
-        event = stream.try_next()
-        if event is not None:
-            events.append(event)
-    return events
 
 
 def in_short(event: dict[str, Any]) -> tuple[Any, ...]:
