@@ -59,7 +59,7 @@ def parts(value: Decimal128) -> Parts:
 def finite(sign: int, coefficient: int, exponent: int) -> Decimal128:
     """Encode a finite number whose parts are in range. `sign` is 1 for a negative one."""
     bits = sign << 127 | (exponent + EXPONENT_BIAS) << 113 | coefficient
-    return Decimal128(divmod(bits, 1 << 64))
+    return Decimal128(divmod(bits, 1 << 64))  # type: ignore[arg-type]  # documented, but not typed
 
 
 def parse(written: str) -> Decimal128:
