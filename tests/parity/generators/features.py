@@ -9,6 +9,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
+from itertools import accumulate
 from random import Random
 
 COUNT = 4000
@@ -79,23 +80,69 @@ def numbers(rng):
     return Work(f"{next(iter(expression))} of {spelling} as {to}", texts, _largest(expression))
 
 
-def _ring(rng, corners, degrees=0.01):
-    x, y = rng.uniform(5, 15), rng.uniform(45, 55)
+def _position(x, y):
+    return [(x + 180) % 360 - 180, y]
+
+
+def _ring(rng, at, corners, degrees=0.01, roughness=0.0):
     angles = (2 * math.pi * n / corners for n in range(corners))
-    return [[x + degrees * math.cos(one), y + degrees * math.sin(one)] for one in angles]
+    spokes = ((one, degrees * (1 - roughness * rng.random())) for one in angles)
+    return [_position(at[0] + r * math.cos(one), at[1] + r * math.sin(one)) for one, r in spokes]
 
 
-def _polygon(ring):
-    return {"type": "Polygon", "coordinates": [[*ring, ring[0]]]}
+def _closed(*arguments):
+    return [*(ring := _ring(*arguments)), ring[0]]
+
+
+def _track(rng, at, count, degrees):
+    steps = (complex(rng.uniform(-0.5, 1), rng.uniform(-1, 1)) * degrees for _ in range(count))
+    return [_position(at[0] + one.real, at[1] + one.imag) for one in accumulate(steps)]
+
+
+def _beside(at, count):
+    return [(at[0] + 0.03 * n, at[1] + 0.01 * n) for n in range(count)]
+
+
+def _shape(kind, coordinates):
+    return lambda rng, at: {"type": kind, "coordinates": coordinates(rng, at)}
+
+
+def _polygon(*form):
+    return _shape("Polygon", lambda rng, at: [_closed(rng, at, *form)])
+
+
+def _collection(rng, at):
+    parts = [_GEOMETRIES[name](rng, at) for name in ("points", "lines", "small polygons")]
+    return {"type": "GeometryCollection", "geometries": parts}
 
 
 _GEOMETRIES = {
-    "pairs": lambda rng: _ring(rng, 1)[0],
-    "points": lambda rng: {"type": "Point", "coordinates": _ring(rng, 1)[0]},
-    "multipoints": lambda rng: {"type": "MultiPoint", "coordinates": _ring(rng, 5)},
-    "lines": lambda rng: {"type": "LineString", "coordinates": _ring(rng, 20)},
-    "small polygons": lambda rng: _polygon(_ring(rng, 4)),
-    "large polygons": lambda rng: _polygon(_ring(rng, 30, 0.5)),
+    "pairs": lambda _rng, at: _position(*at),
+    "points": _shape("Point", lambda _rng, at: _position(*at)),
+    "multipoints": _shape("MultiPoint", lambda rng, at: _ring(rng, at, 5)),
+    "scattered multipoints": _shape("MultiPoint", lambda rng, at: _track(rng, at, 30, 0.3)),
+    "segments": _shape("LineString", lambda rng, at: _track(rng, at, 2, 0.002)),
+    "lines": _shape("LineString", lambda rng, at: _ring(rng, at, 20)),
+    "long lines": _shape("LineString", lambda rng, at: _track(rng, at, 200, 0.005)),
+    "multilines": _shape(
+        "MultiLineString", lambda rng, at: [_track(rng, one, 6, 0.01) for one in _beside(at, 3)]
+    ),
+    "small polygons": _polygon(4),
+    "concave polygons": _polygon(12, 0.001, 0.6),
+    "large polygons": _polygon(30, 0.5),
+    "detailed polygons": _polygon(200, 0.2, 0.2),
+    "polygons with holes": _shape(
+        "Polygon", lambda rng, at: [_closed(rng, at, 10, 0.05), _closed(rng, at, 5)]
+    ),
+    "multipolygons": _shape(
+        "MultiPolygon", lambda rng, at: [[_closed(rng, one, 6)] for one in _beside(at, 3)]
+    ),
+    "collections": _collection,
+}
+_PLACES = {
+    "Europe": lambda rng: (rng.uniform(5, 15), rng.uniform(45, 55)),
+    "a cube's corner": lambda rng: (rng.uniform(44, 46), rng.uniform(34, 36)),
+    "the antimeridian": lambda rng: (rng.uniform(178, 182), rng.uniform(-20, -16)),
 }
 
 
@@ -103,21 +150,47 @@ def _index(keys):
     return lambda c, _rng: c.drop_index(c.create_index(keys))
 
 
+def _matching(operator, shape):
+    return lambda rng, at: [{"$match": {"v": {operator: {"$geometry": shape(rng, at)}}}}]
+
+
+def _nearest(rng, at):
+    point = _GEOMETRIES["points"](rng, at)
+    return [{"$geoNear": {"near": point, "distanceField": "d", "spherical": True}}, {"$limit": 50}]
+
+
+_SEARCHES = {
+    "$geoWithin": _matching("$geoWithin", _polygon(8, 2)),
+    "$geoWithin a border": _matching("$geoWithin", _polygon(100, 2, 0.3)),
+    "$centerSphere": lambda _rng, at: [
+        {"$match": {"v": {"$geoWithin": {"$centerSphere": [_position(*at), 0.03]}}}}
+    ],
+    "$geoIntersects": _matching("$geoIntersects", _polygon(8, 2)),
+    "$geoIntersects a point": _matching("$geoIntersects", _GEOMETRIES["points"]),
+    "$geoIntersects a route": _matching(
+        "$geoIntersects", _shape("LineString", lambda rng, at: _track(rng, at, 20, 0.2))
+    ),
+    "$geoNear": _nearest,
+}
+
+
 def geometries(rng):
-    name, shape = _pick(rng, _GEOMETRIES)
-    index = [("v", rng.choice(["2d", "2dsphere"]) if name == "pairs" else "2dsphere")]
-    action = rng.choice(["insert", "index", "$geoIntersects", "$geoWithin"])
-    name, documents = f"{action} of {name}, {index[0][1]}", _each(shape, 1000)
+    (name, shape), (where, place) = _pick(rng, _GEOMETRIES), _pick(rng, _PLACES)
+    kind = rng.choice(["2d", "2dsphere"]) if name == "pairs" else "2dsphere"
+    action = rng.choice(["insert", "insert", "index", *_SEARCHES])
+    is_scan = action not in ("insert", "index", "$geoNear") and rng.random() < 0.25
+    name = f"{action} of {name} at {where}, {'without ' * is_scan}{kind}"
+    documents, index = _each(lambda rng: shape(rng, place(rng)), 1000), [("v", kind)]
     if action == "index":
         return Work(name, documents, _index(index))
 
     def insert(c, rng):
-        return c.insert_many([{"v": shape(rng)} for _ in range(500)]).acknowledged
+        return c.insert_many([{"v": shape(rng, place(rng))} for _ in range(500)]).acknowledged
 
-    def find(c, rng):
-        return c.count_documents({"v": {action: {"$geometry": _polygon(_ring(rng, 8, 2))}}})
+    def search(c, rng):
+        return _counted(*_SEARCHES[action](rng, place(rng)))(c, rng)
 
-    return Work(name, documents, insert if action == "insert" else find, (index,))
+    return Work(name, documents, insert if action == "insert" else search, (index,) * (not is_scan))
 
 
 _VALUES = {
