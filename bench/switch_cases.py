@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -52,6 +53,11 @@ def _rows(count: int) -> list[Document]:
     ]
 
 
+def _polygon(x: float, y: float, radius: float) -> Document:
+    ring = [[x + radius * math.cos(n / 2), y + radius * math.sin(n / 2)] for n in range(12)]
+    return {"type": "Polygon", "coordinates": [[*ring, ring[0]]]}
+
+
 def load(db: Database) -> None:
     """Create the collections. In a cluster, `moved` has orphans."""
     admin = db.client.admin.command
@@ -78,6 +84,8 @@ def load(db: Database) -> None:
         )
         start = db.command("ping")["operationTime"]
         db.watched.insert_many(row | {"start": start} for row in _rows(4000))
+        db.areas.insert_many({"area": _polygon(n % 40, n // 40, 0.1)} for n in range(KEYS))
+        db.areas.create_index([("area", "2dsphere")])
         db.wide.insert_many(row | {f"f{n}": n for n in range(100)} for row in _rows(GROUPS))
     db.large.create_index("k")
     db.large.create_index(["g", "v"])
@@ -165,6 +173,7 @@ LABEL = {"$set": {"label": {"$concat": ["$text0", "$text1"]}}}
 FIRST = {"$group": {"_id": "$g", "v": {"$first": "$v"}}}
 UNWIND = {"$unwind": "$j"}
 A_THIRD = match(k={"$lt": KEYS // 3})
+IN_REGION = match(area={"$geoWithin": {"$geometry": _polygon(20, 15, 12)}})
 BELOW_X = {"$match": {"$expr": {"$lt": ["$total", "$$x"]}}}
 
 CASES = {
@@ -222,6 +231,7 @@ CASES = {
             {"$year": {"$toDate": {"$concat": ["31.01.", {"$toString": {"$add": ["$k", 1000]}}]}}}
         ),
     ),
+    "boundingCaps": pipeline("Count the polygons in a region", IN_REGION, COUNT, on="areas"),
     "mergeEqualities": pipeline(
         "`$or` of 500 equalities",
         {"$match": {"$expr": {"$or": [{"$eq": ["$v", n]} for n in range(500)]}}},
@@ -318,6 +328,9 @@ CASES = {
         total(),
     ),
     "trustedBounds": pipeline("Read a third of an index", A_THIRD),
+    "validatedShapes": pipeline(
+        "Count the polygons in a region after a restart", IN_REGION, COUNT, on="areas"
+    )._replace(cold=True),
     "orphanMask": routed("Group beside orphans", total(by="$g"), on="moved"),
     # Joins
     "hashJoin": pipeline("Join without an index", join("medium", "v", "v"), on="small"),

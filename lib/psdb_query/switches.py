@@ -11,6 +11,7 @@ from typing import Final
 QUERY_OPTIMIZATIONS: Final = {
     # Expressions
     "dateShapes": "Tries only the forms of a date that the positions of its digits permit",
+    "boundingCaps": "Compares a shape's bounding cap and a few vertices with a region first",
     "mergeEqualities": "Evaluates an `$or` of many equalities of one field as an `$in`",
     "plainPatterns": "Matches a pattern whose backtracking is bounded without a time limit",
     "probeContainers": "Ends the comparison with an object or an array at its first difference",
@@ -49,6 +50,7 @@ QUERY_OPTIMIZATIONS: Final = {
     "indexScans": "Considers indexes that neither a hint nor an operator requires",
     "broadScans": "Scans columns instead of a large part of an index, if the order is irrelevant",
     "trustedBounds": "Does not check the conditions that index bounds enforce",
+    "validatedShapes": "Does not validate the polygons that a 2dsphere index has accepted",
     "orphanMask": "Recognizes orphans by their record ids, without decoding them",
     # The column cache, in `psdb_store.columns`
     "gatheredColumns": "Takes the values of records that an index selects from cached columns",

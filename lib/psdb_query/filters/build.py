@@ -190,12 +190,10 @@ def _test_always(node: tree.Always, _ctx: CompileContext) -> Test:
     return lambda _value: answer
 
 
-def _test_within(node: tree.GeoWithin, _ctx: CompileContext) -> Test:
-    return geo.match.within(node.region)
-
-
-def _test_intersects(node: tree.GeoIntersects, _ctx: CompileContext) -> Test:
-    return geo.match.intersects(node.region)
+def _test_region(node: tree.GeoIntersects | tree.GeoWithin, ctx: CompileContext) -> Test:
+    build = geo.match.within if isinstance(node, tree.GeoWithin) else geo.match.intersects
+    is_validated = node.is_validated and ctx.uses("validatedShapes")
+    return build(node.region, by_caps=ctx.uses("boundingCaps"), is_validated=is_validated)
 
 
 def _test_near(node: tree.Near, _ctx: CompileContext) -> Test:
@@ -211,8 +209,8 @@ TESTS: Final[dict[type, Callable[[Any, CompileContext], Test]]] = {
     tree.ElemMatchObject: _test_elem_match_object,
     tree.ElemMatchValue: _test_elem_match_value,
     tree.Exists: _test_exists,
-    tree.GeoIntersects: _test_intersects,
-    tree.GeoWithin: _test_within,
+    tree.GeoIntersects: _test_region,
+    tree.GeoWithin: _test_region,
     tree.In: _test_in,
     tree.Mod: _test_mod,
     tree.Near: _test_near,

@@ -196,19 +196,24 @@ class SampleRate(Struct, frozen=True):
 
 
 class GeoWithin(Struct, frozen=True):
-    """Some geometry at the path lies wholly within the region."""
+    """Some geometry at the path lies wholly within the region.
+
+    It `is_validated` if it meets only documents whose shapes a 2dsphere index has accepted.
+    """
 
     path: str
     region: Region
     spec: Any = field(default=None)
+    is_validated: bool = False
 
 
 class GeoIntersects(Struct, frozen=True):
-    """Some geometry at the path shares a point with the region."""
+    """Some geometry at the path shares a point with the region. See `GeoWithin`."""
 
     path: str
     region: Region
     spec: Any = field(default=None)
+    is_validated: bool = False
 
 
 class Near(Struct, frozen=True):

@@ -14,8 +14,10 @@ never underestimates.
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from psdb_base.scheduling.pausing import paced
 from psdb_query.geo import sphere
 from psdb_query.geo.sphere import Vector
 
@@ -36,6 +38,9 @@ _EIGHTH_TURN: Final = math.pi / 4
 _QUARTER_TURN: Final = math.pi / 2
 _HALF_WIDTHS: Final = tuple(_EIGHTH_TURN * 2.0**-level for level in range(LEVEL_MAX + 1))
 _SMALL_ANGLE: Final = 0.3
+_PROJECTED_RADIUS_MAX: Final = 0.15
+"""A cap of this radius lies in the hemisphere of each face that it may touch."""
+_OTHER_AXES: Final = (1, 2), (0, 2), (0, 1)
 _SIGN: Final = 1 << 63
 _WRAP: Final = 1 << 64
 
@@ -72,21 +77,57 @@ def leaf_of(p: Vector) -> Cell:
         face, u, v = (1 if y > 0 else 4), x / ay, z / ay
     else:
         face, u, v = (2 if z > 0 else 5), x / az, y / az
-    i = min(int((math.atan(u) * _TO_UNIT + 1) / 2 * _SIDE), _SIDE - 1)
-    j = min(int((math.atan(v) * _TO_UNIT + 1) / 2 * _SIDE), _SIDE - 1)
-    return face, LEVEL_MAX, i, j
+    return face, LEVEL_MAX, min(_leaf_at(u), _SIDE - 1), min(_leaf_at(v), _SIDE - 1)
 
 
-def cells_around(center: Vector, radius: float, finest: int) -> tuple[Cell, ...]:
-    """Return at most four small cells that contain a cap, or the roots if it may span faces."""
-    face, _, i, j = leaf_of(center)
-    # Within a face, each of the two angles changes at most √2 times as fast as the point moves.
-    reach = int(1.5 * radius / _QUARTER_TURN * _SIDE) + 2
-    if min(i, j) < reach or max(i, j) + reach >= _SIDE:
-        return ROOTS
-    shift = min(LEVEL_MAX, max((2 * reach).bit_length(), LEVEL_MAX - finest))
-    rows, columns = (range((at - reach) >> shift, ((at + reach) >> shift) + 1) for at in (i, j))
-    return tuple((face, LEVEL_MAX - shift, row, column) for row in rows for column in columns)
+def _leaf_at(tangent: float) -> int:
+    return int((math.atan(tangent) * _TO_UNIT + 1) / 2 * _SIDE)
+
+
+def cells_around(
+    outlines: Iterable[Sequence[Vector]], margin: float, cells_max: int, finest: int
+) -> Sequence[Cell]:
+    """Return cells of one level that contain all within `margin` of each outline's convex hull.
+
+    The result is `ROOTS` if an outline is too large to be projected onto the faces.
+    """
+    rectangles: list[tuple[int, int, int, int, int]] = []
+    for outline in paced(outlines, 10):
+        cap = sphere.bounding_cap(outline) if len(outline) > 1 else (outline[0], 0.0)
+        if cap is None or cap[1] + margin > _PROJECTED_RADIUS_MAX:
+            return ROOTS
+        rectangles += _rectangles(outline, margin, cap[0], cap[1] + margin)
+    widest = max((max(i1 - i0, j1 - j0) for _, i0, i1, j0, j1 in paced(rectangles)), default=0)
+    shift = max(LEVEL_MAX - finest, (widest // math.isqrt(cells_max)).bit_length())
+    found = {
+        (face, i, j)
+        for face, i0, i1, j0, j1 in paced(rectangles, 2)
+        for i in range(i0 >> shift, (i1 >> shift) + 1)
+        for j in range(j0 >> shift, (j1 >> shift) + 1)
+    }
+    while len(found) > cells_max and shift < LEVEL_MAX:
+        found, shift = {(face, i >> 1, j >> 1) for face, i, j in paced(found)}, shift + 1
+    return [(face, LEVEL_MAX - shift, i, j) for face, i, j in sorted(found)]
+
+
+def _rectangles(
+    points: Sequence[Vector], margin: float, center: Vector, radius: float
+) -> Iterator[tuple[int, int, int, int, int]]:
+    """Yield each face that a hull may touch, with the ranges of its two leaf coordinates.
+
+    The projection maps arcs to straight lines, so the extremes of a hull are among its points.
+    """
+    # Near a face, each of the two angles changes less than twice as fast as the point moves.
+    reach = int(2 * margin / _QUARTER_TURN * _SIDE) + 2
+    least = max(map(abs, center)) - 2 * radius  # a face has the points whose axis is the largest
+    for axis, (u, v) in enumerate(_OTHER_AXES):
+        if abs(center[axis]) >= least:
+            us = [p[u] / abs(p[axis]) for p in paced(points)]
+            vs = [p[v] / abs(p[axis]) for p in paced(points)]
+            i0, i1 = max(_leaf_at(min(us)) - reach, 0), min(_leaf_at(max(us)) + reach, _SIDE - 1)
+            j0, j1 = max(_leaf_at(min(vs)) - reach, 0), min(_leaf_at(max(vs)) + reach, _SIDE - 1)
+            if i0 <= i1 and j0 <= j1:
+                yield axis if center[axis] > 0 else axis + 3, i0, i1, j0, j1
 
 
 def center_of(cell: Cell) -> Vector:

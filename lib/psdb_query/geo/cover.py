@@ -1,9 +1,9 @@
 """Cell coverings: a small set of cells whose union contains a shape on the sphere.
 
-A covering may be larger than the shape but never smaller. Cells are subdivided, largest first,
-until the cell limit is reached. Cells entirely inside the shape are not subdivided. Each cell
-passes only the parts of the shape that may touch it to its children, so a small cell is tested
-against few edges.
+A covering may be larger than the shape but never smaller. It starts with the cells of the shape's
+bounding rectangles. These are subdivided, largest first, until the cell limit is reached. Cells
+entirely inside the shape are not subdivided. Each cell passes only the parts of the shape that may
+touch it to its children, so a small cell is tested against few edges.
 """
 
 from __future__ import annotations
@@ -42,16 +42,14 @@ type Clip = Callable[[Vector, float, ClippedShape], ClippedShape]
 """Maps a cell's center and radius, and the parent's clipped shape, to the cell's clipped shape."""
 
 
-def cover(
-    clip: Clip, whole: ClippedShape, cells_max: int, bound: tuple[Vector, float] | None
-) -> list[Cell]:
+def cover(clip: Clip, whole: ClippedShape, cells_max: int, start: Iterable[Cell]) -> list[Cell]:
     """Return cells whose union contains a shape.
 
     Args:
         clip: Computes the part of the shape that may touch a cell.
         whole: The entire shape, which is clipped to the first cells.
         cells_max: The maximum number of cells. The six root cells may exceed it.
-        bound: The center and the radius of a cap that contains the shape, if one is known.
+        start: Disjoint cells whose union contains the shape.
     """
     done: list[Cell] = []
     queue: deque[tuple[Cell, ClippedShape]] = deque()
@@ -63,7 +61,7 @@ def cover(
             else:
                 queue.append((cell, part))
 
-    add(_touched(clip, ROOTS if bound is None else cells_around(*bound, FINEST), whole))
+    add(_touched(clip, start, whole))
     while queue:
         cell, part = queue.popleft()
         if cell[1] >= FINEST:
@@ -98,7 +96,7 @@ def cover_cap(cap: Cap, cells_max: int = CELLS_MAX) -> list[Cell]:
             return None
         return INSIDE if distance + radius <= reach else part
 
-    return cover(clip, cap, cells_max, (middle, reach) if reach < math.pi else None)
+    return cover(clip, cap, cells_max, cells_around([[middle]], reach, cells_max, FINEST))
 
 
 class _Primitives(Struct):
@@ -109,28 +107,27 @@ class _Primitives(Struct):
     polygons: list[tuple[Polygon, list[Arc]]] = field(default_factory=list)
 
 
-def cover_geometry(geometry: Geometry, cells_max: int = CELLS_MAX) -> list[Cell]:
-    """Cover points, lines and polygons."""
+def cover_geometry(
+    geometry: Geometry, cells_max: int = CELLS_MAX, *, is_rough: bool = False
+) -> list[Cell]:
+    """Cover points, lines and polygons.
+
+    A rough covering, which suits an index, is subdivided only if it starts with the whole sphere.
+    """
+    outlines = geometry.outlines()
+    start = ROOTS if geometry.strict else cells_around(outlines, _SLACK, cells_max, FINEST)
+    if is_rough and start is not ROOTS:
+        return list(start)
     primitives = _Primitives(
         list(geometry.points),
         [arc for line in paced(geometry.lines) for arc in pairwise(line)],
         [(polygon, list(polygon.edges())) for polygon in geometry.polygons],
     )
-    bound = _bounding_cap(geometry)
-
-    def clip(center: Vector, radius: float, part: ClippedShape) -> ClippedShape:
-        if bound is not None:
-            if sphere.angle(bound[0], center) > bound[1] + radius:
-                return None
-            if radius > 4 * bound[1]:
-                return part  # the shape is much smaller than the cell
-        return _clip_primitives(part, center, radius + _SLACK)
-
-    return cover(clip, primitives, cells_max, bound)
+    return cover(_clip_primitives, primitives, cells_max, start)
 
 
-def _clip_primitives(primitives: _Primitives, center: Vector, reach: float) -> ClippedShape:
-    near = _Primitives()
+def _clip_primitives(center: Vector, radius: float, primitives: _Primitives) -> ClippedShape:
+    near, reach = _Primitives(), radius + _SLACK
     for polygon, arcs in primitives.polygons:
         edges = _arcs_within(arcs, center, reach)
         if edges:
@@ -152,18 +149,3 @@ def _arcs_within(arcs: list[Arc], center: Vector, reach: float) -> list[Arc]:
         if (gap := dist(center, arc[0]) - chord) < -_SLACK
         or (gap <= dist(*arc) + _SLACK and sphere.distance_to_arc(center, *arc) <= reach)
     ]
-
-
-def _bounding_cap(geometry: Geometry) -> tuple[Vector, float] | None:
-    """Return the center and radius of a bounding cap, or None if the geometry may be large."""
-    if geometry.strict:
-        return None
-    vertices = [*geometry.points, *(point for line in geometry.lines for point in line)]
-    vertices += [vertex for polygon in geometry.polygons for vertex in polygon.outer.vertices]
-    total = sphere.total(paced(vertices))
-    if sphere.length(total) < len(vertices) / 2:
-        return None
-    center = sphere.unit(total)
-    reach = max(sphere.angle(center, vertex) for vertex in paced(vertices))
-    # A cap smaller than a hemisphere is convex, so it also contains the edges and interiors.
-    return (center, reach + _SLACK) if reach < math.pi / 3 else None

@@ -11,9 +11,9 @@ applies the exact predicates of `sphere` to the result.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import pairwise, product
-from operator import add
+from collections.abc import Iterator, Sequence
+from itertools import compress, count, pairwise, repeat
+from operator import le, sub
 from typing import Final, NamedTuple
 
 from psdb_base.scheduling.pausing import pace, paced
@@ -25,9 +25,9 @@ type Arc = tuple[Vector, Vector]
 type _Plane = tuple[float, float, float, float]
 """The unit normal of an arc's great circle, and the distance within which points may touch it."""
 
-_LEAF_EDGES: Final = 8
+_LEAF_EDGES: Final = 16
 _SCANNED_EDGES: Final = 256
-"""Up to this many edges, testing each vertex against an arc is faster than descending the tree."""
+"""Up to this many edges, testing each against an arc or a point beats descending the tree."""
 _ROUNDING: Final = 4e-15
 """Bounds the error of a cross product. Divided by its length, it bounds the error of the normal."""
 _SQUARED_CHORD_MAX: Final = 3.9
@@ -120,7 +120,14 @@ class EdgeIndex:
         self.chords = [math.dist(a, b) for a, b in paced(self.edges)]
         self.planes = [_plane_of(a, b) for a, b in paced(self.edges, 3)]
         margins = [plane[3] for plane in self.planes]
-        self._reaches = list(map(add, self.chords, margins))
+        # An arc lies within the ball that has its chord as a diameter.
+        self._middles = [
+            ((ax + bx) / 2, (ay + by) / 2, (az + bz) / 2)
+            for (ax, ay, az), (bx, by, bz) in paced(self.edges)
+        ]
+        self._radii = [
+            chord / 2 + margin for chord, margin in zip(self.chords, margins, strict=True)
+        ]
         self._root = _Node(
             _EdgeTable(points, self.chords, self.planes, margins), 0, len(self.edges)
         )
@@ -131,10 +138,13 @@ class EdgeIndex:
 
     def near(self, a: Vector, b: Vector, reach: float = 0.0) -> list[int]:
         """Return the edges that may be within `reach` of an arc, or of a point if `a == b`."""
+        if a == b and len(self.edges) <= _SCANNED_EDGES:
+            gaps = map(sub, map(math.dist, repeat(a), self._middles), self._radii)
+            return list(compress(count(), map(le, gaps, repeat(reach))))
         if len(self.edges) <= _LEAF_EDGES:
             return list(range(len(self.edges)))
         plane = _plane_of(a, b)
-        if a != b and len(self.edges) <= _SCANNED_EDGES:
+        if len(self.edges) <= _SCANNED_EDGES:
             return self._meeting(plane, reach)
         margin = plane[3] + reach
         box = around((a, b), math.dist(a, b) ** 2 / 4 + margin)
@@ -168,26 +178,24 @@ class EdgeIndex:
     def pairs(self, other: EdgeIndex) -> Iterator[tuple[int, int]]:
         """Yield the pairs of an edge of this polyline and an edge of `other` that may touch."""
         for first, second in _close_leaves(self._root, other._root):
-            yield from self._touching(other, product(first.edges, second.edges))
+            yield from self._touching(other, first, second, -len(self.edges))
 
     def own_pairs(self) -> Iterator[tuple[int, int]]:
         """Yield the pairs `(i, j)` of edges that may touch and are not consecutive, with i < j."""
         for first, second in _close_leaves(self._root, self._root, ordered=True):
-            pairs: Iterable[tuple[int, int]] = product(first.edges, second.edges)
-            if first.stop >= second.start:
-                pairs = [(i, j) for i, j in pairs if j > i + 1]
-            yield from self._touching(self, pairs)
+            yield from self._touching(self, first, second, 2)
 
     def _touching(
-        self, other: EdgeIndex, pairs: Iterable[tuple[int, int]]
+        self, other: EdgeIndex, first: _Node, second: _Node, gap: int
     ) -> list[tuple[int, int]]:
-        """Select the pairs of an edge of this polyline and an edge of `other` that may touch."""
-        points, reaches, edges, planes = self.points, self._reaches, self.edges, self.planes
-        other_points, other_reaches, dist = other.points, other._reaches, math.dist
+        """Return the pairs `(i, j)` of two leaves' edges that may touch, with j >= i + gap."""
+        middles, radii, edges, planes = self._middles, self._radii, self.edges, self.planes
+        other_middles, other_radii, dist = other._middles, other._radii, math.dist
         return [
             (i, j)
-            for i, j in pairs
-            if dist(points[i], other_points[j]) <= reaches[i] + other_reaches[j]
+            for i in first.edges
+            for j in range(max(second.start, i + gap), second.stop)
+            if dist(middles[i], other_middles[j]) <= radii[i] + other_radii[j]
             and not _on_one_side(planes[i], *other.edges[j], other.planes[j][3])
             and not _on_one_side(other.planes[j], *edges[i], planes[i][3])
         ]

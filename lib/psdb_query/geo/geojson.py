@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
-from itertools import pairwise
+from functools import partial
+from itertools import groupby, pairwise
 from typing import Any, Final
 
 from bson.decimal128 import Decimal128
@@ -84,15 +85,16 @@ def _coordinates(value: Any) -> list[Vector]:
     for item in paced(value, 3):
         if item.__class__ is not list:
             raise shape_error("GeoJSON coordinates must be an array")
-        if len(item) == 2 and type(item[0]) is type(item[1]) is float and on_sphere(*item):
-            out.append(sphere.from_degrees(*item))  # the usual case, with nothing to convert
+        x, y = item[:2] if len(item) > 1 else (math.nan, math.nan)
+        if type(x) in (float, int) and type(y) in (float, int) and on_sphere(x, y):
+            out.append(sphere.from_degrees(x, y))  # the usual case, with nothing to convert
         else:
             out.append(to_sphere(*flat_point(item, more=True)))
     return out
 
 
 def _without_repeats(points: list[Vector]) -> list[Vector]:
-    return [point for i, point in enumerate(paced(points)) if i == 0 or point != points[i - 1]]
+    return [point for point, _ in groupby(paced(points))]
 
 
 def _line(value: Any) -> tuple[Vector, ...]:
@@ -104,6 +106,8 @@ def _line(value: Any) -> tuple[Vector, ...]:
 
 
 def _check_antipodes(points: list[Vector], prefix: str, value: Any) -> None:
+    if max(map(math.dist, paced(points), points[1:]), default=0) < 1:
+        return
     for index, (a, b) in enumerate(pairwise(paced(points))):
         if math.hypot(a[0] + b[0], a[1] + b[1], a[2] + b[2]) < sphere.TOLERANCE:
             message = f"{prefix}: vertices {index} and {index + 1} are antipodal {text_of(value)}"
@@ -117,7 +121,7 @@ def _ring(value: Any, *, normalize: bool = True, may_cross: bool = False) -> Loo
         raise shape_error(f"Loop has no vertices: {text_of(value)}")
     if points[0] != points[-1]:
         raise _not_closed(value)
-    if {number(item[0]) for item in paced(value, 3)} == {-180, 180}:
+    if abs(number(value[0][0])) == 180 and {number(p[0]) for p in paced(value, 3)} == {-180, 180}:
         points = _antimeridian_sliver(value)
     _check_antipodes(points, "Loop is not valid", value)
     points = _without_repeats(points)[:-1]
@@ -154,13 +158,14 @@ def _polygon(value: Any, *, may_cross: bool) -> Polygon:
     loops: list[Loop] = []
     for ring in paced(value, 50):
         loop = _ring(ring, may_cross=may_cross)
-        if loops and not Polygon(loops[0]).contains_polygon(Polygon(loop)):
+        if loops and not may_cross and not Polygon(loops[0]).contains_polygon(Polygon(loop)):
             raise shape_error(
                 "Secondary loops not contained by first exterior loop - secondary loops must be "
                 f"holes: {text_of(ring)} first loop: {text_of(value[0])}"
             )
         loops.append(loop)
-    _check_holes(loops, value)
+    if len(loops) > 2 and not may_cross:
+        _check_holes(loops, value)
     return Polygon(loops[0], tuple(loops[1:]))
 
 
@@ -316,14 +321,14 @@ def _read_multi_polygon(shape: Document, *, may_cross: bool = False) -> Geometry
     return Geometry(polygons=tuple(_polygon(part, may_cross=may_cross) for part in parts))
 
 
-def _read_collection(shape: Document) -> Geometry:
+def _read_collection(shape: Document, *, may_cross: bool = False) -> Geometry:
     found: list[Geometry] = []
     for index, part in enumerate(paced(_parts(shape, "GeometryCollection", "geometries"), 20)):
         if part.__class__ is not dict:
             raise shape_error(f'Element {index} of "geometries" is not an object')
         if part.get("type") == "GeometryCollection":
             raise shape_error(f"GeometryCollections cannot be nested: {text_of(part)}")
-        reader = _reader(part)
+        reader = _reader(part, may_cross=may_cross)
         if reader is None:
             raise shape_error(f"Unknown GeoJSON type: {text_of(part)}")
         found.append(reader(part))
@@ -335,7 +340,7 @@ def _read_collection(shape: Document) -> Geometry:
     )
 
 
-_READERS: Final[dict[str, Callable[[Document], Geometry]]] = {
+_READERS: Final[dict[str, Callable[..., Geometry]]] = {
     "GeometryCollection": _read_collection,
     "LineString": _read_line,
     "MultiLineString": _read_multi_line,
@@ -350,9 +355,12 @@ KINDS: Final = frozenset(_READERS)
 """The GeoJSON geometry types."""
 
 
-def _reader(shape: Document) -> Callable[[Document], Geometry] | None:
+def _reader(shape: Document, *, may_cross: bool = False) -> Callable[[Document], Geometry] | None:
     kind = shape.get("type")
-    return _READERS.get(kind) if type(kind) is str else None
+    reader = _READERS.get(kind) if type(kind) is str else None
+    if may_cross and reader in (_read_collection, _read_multi_polygon, _read_polygon):
+        return partial(reader, may_cross=True)
+    return reader
 
 
 def parse_geometry(shape: Any) -> Geometry:
@@ -377,24 +385,14 @@ def usual_point(value: Any) -> Vector | None:
 def parse_stored(value: Any, *, may_cross: bool = False) -> Geometry | None:
     """Parse a stored value as GeoJSON or a legacy point. Return None if it is neither.
 
-    With `may_cross`, the result can have rings that cross themselves; see `has_valid_rings`.
+    With `may_cross`, the result can have rings that cross themselves, and misplaced holes.
     """
     try:
-        reader = _reader(value) if value.__class__ is dict else None
-        if reader is _read_polygon:
-            return _read_polygon(value, may_cross=may_cross)
-        if reader is _read_multi_polygon:
-            return _read_multi_polygon(value, may_cross=may_cross)
+        reader = _reader(value, may_cross=may_cross) if value.__class__ is dict else None
         return legacy_point(value, more=True) if reader is None else reader(value)
     except MongoError:
         raise_if_interrupted()
         return None
-
-
-def has_valid_rings(geometry: Geometry, value: Any) -> bool:
-    """Complete the validation of `parse_stored(value, may_cross=True)`, given its result."""
-    loops = (loop for polygon in geometry.polygons for loop in polygon.loops())
-    return all(map(Loop.is_simple, loops)) or parse_stored(value) is not None
 
 
 def read_stored(value: Any) -> Geometry:

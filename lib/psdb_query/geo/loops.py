@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator
-from functools import cached_property
+from enum import Enum, auto
 from itertools import chain, pairwise
 from typing import Final
 
@@ -17,6 +17,7 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.geo import boxes, sphere
 from psdb_query.geo.boxes import Bounds, BoxTree
 from psdb_query.geo.edge_index import Arc, EdgeIndex
+from psdb_query.geo.lazy import lazy
 from psdb_query.geo.sphere import TOLERANCE, Vector
 
 type _NearEdges = dict[int, list[Arc]]
@@ -28,6 +29,14 @@ _VOLUME_ERROR: Final = 4e-15
 """Bounds the rounding error of a triple product of unit vectors."""
 
 
+class Side(Enum):
+    """Where a cap lies relative to a region. One that may touch its boundary is on neither side."""
+
+    INSIDE = auto()
+    OUTSIDE = auto()
+    BOUNDARY = auto()
+
+
 class Loop:
     """A closed polyline. The results of its predicates are meaningless unless `is_simple` is true.
 
@@ -37,31 +46,45 @@ class Loop:
     """
 
     def __init__(self, vertices: list[Vector], *, normalize: bool = True) -> None:
-        turned = normalize and turning(vertices) < 0
-        self.vertices = vertices[::-1] if turned else vertices
-        self.index = EdgeIndex([self.vertices[-1], *self.vertices])
-        self.edges = self.index.edges
-        self._bound = self._find_bound() if normalize else None
+        self.outline = vertices
+        self._normalize = normalize
 
-    @cached_property
+    @lazy
+    def vertices(self) -> list[Vector]:
+        """The vertices of the `outline`, in the order that has the interior on the left."""
+        return self.outline[::-1] if self._normalize and turning(self.outline) < 0 else self.outline
+
+    @lazy
+    def index(self) -> EdgeIndex:
+        return EdgeIndex([self.vertices[-1], *self.vertices])
+
+    @lazy
+    def edges(self) -> list[Arc]:
+        return self.index.edges
+
+    @lazy
+    def _bound(self) -> tuple[Vector, float] | None:
+        return sphere.bounding_cap(self.outline) if self._normalize else None
+
+    @lazy
     def inside(self) -> Vector:
         """A point strictly inside the loop."""
         return self._beside_edge(self._longest_edges[0], 1)
 
-    @cached_property
+    @lazy
     def outside(self) -> Vector:
         """A point outside the loop."""
         return self._beside_edge(0, -1)
 
-    @cached_property
+    @lazy
     def bounds(self) -> Bounds:
         """A box that contains the edges and the interior."""
         if self._bound is None:
             return boxes.EVERYWHERE
         # The interior bulges beyond the vertices by no more than the height of the bounding cap.
-        return boxes.padded(self.index.bounds, 1 - self._bound[1])
+        return boxes.padded(self.index.bounds, 1 - math.cos(self._bound[1]) + boxes.MARGIN)
 
-    @cached_property
+    @lazy
     def _longest_edges(self) -> list[int]:
         """The three longest edges, next to which the interior reference points lie."""
         # Angles are computed only for the longest chords, allowing for rounding errors.
@@ -90,14 +113,17 @@ class Loop:
             sphere.linear_combination(at, 1, sphere.unit(sphere.cross(a, b)), offset)
         )
 
-    def _find_bound(self) -> tuple[Vector, float] | None:
-        """Return the center and cosine of a bounding cap smaller than a hemisphere, or None."""
-        total = sphere.total(paced(self.vertices))
-        if sphere.length(total) < _PARALLEL:
-            return None
-        center = sphere.unit(total)
-        cosine = min(sphere.dot(center, vertex) for vertex in paced(self.vertices))
-        return (center, cosine - TOLERANCE * 4) if cosine > 0.01 else None
+    def side_of(self, center: Vector, radius: float) -> Side:
+        """Return where a cap lies."""
+        if self._bound is not None:
+            distance = sphere.angle(self._bound[0], center)
+            if distance - radius > self._bound[1]:
+                return Side.OUTSIDE
+            if distance + radius < self._inner_radius:
+                return Side.INSIDE
+        if on_line(center, self.index, radius):
+            return Side.BOUNDARY
+        return Side.INSIDE if self._encloses(center) else Side.OUTSIDE
 
     def contains(self, p: Vector) -> bool:
         """Return whether a point is inside or on an edge."""
@@ -116,7 +142,7 @@ class Loop:
             _edges_conflict(self.edges, first, second) for first, second in pairs
         )
 
-    @cached_property
+    @lazy
     def _is_flat(self) -> bool:
         """Whether the loop runs along one of its edges and back, so that it has no interior.
 
@@ -134,14 +160,14 @@ class Loop:
     def _may_contain(self, p: Vector) -> bool:
         if self._bound is None:
             return True
-        center, cosine = self._bound
-        return sphere.dot(center, p) >= cosine and boxes.overlap(self.bounds, (*p, *p))
+        center, radius = self._bound
+        return math.dist(center, p) <= radius + boxes.MARGIN and boxes.overlap(self.bounds, p + p)
 
     def _is_deep_inside(self, p: Vector) -> bool:
         """Return whether a point is in the inscribed cap, which is tested without any edge."""
         return self._bound is not None and sphere.angle(self._bound[0], p) < self._inner_radius
 
-    @cached_property
+    @lazy
     def _inner_radius(self) -> float:
         assert self._bound is not None
         center = self._bound[0]
@@ -176,19 +202,21 @@ class Loop:
         return sphere.distance_to_line(p, self.edges)
 
 
-def on_line(p: Vector, line: EdgeIndex) -> bool:
-    """Return whether a point touches a polyline."""
-    return any(sphere.distance_to_arc(p, *line.edges[at]) <= TOLERANCE for at in line.near(p, p))
+def on_line(p: Vector, line: EdgeIndex, reach: float = TOLERANCE) -> bool:
+    """Return whether a point touches a polyline, or is within an angle of it."""
+    return any(sphere.distance_to_arc(p, *line.edges[at]) <= reach for at in line.near(p, p, reach))
 
 
 def turning(vertices: list[Vector]) -> float:
     """Return the sum of a loop's turning angles, which is 2π minus the area on its left."""
     total = 0.0
-    normals = list(map(sphere.cross, paced([vertices[-1], *vertices], 3), [*vertices, vertices[0]]))
-    for here, (arriving, leaving) in zip(paced(vertices, 3), pairwise(normals), strict=True):
-        axis = sphere.cross(arriving, leaving)
-        turn = math.atan2(sphere.length(axis), sphere.dot(arriving, leaving))
-        total += turn if sphere.dot(axis, here) >= 0 else -turn
+    ax, ay, az = sphere.cross(vertices[-1], vertices[0])  # the normal of the arriving edge
+    for (px, py, pz), (qx, qy, qz) in pairwise(paced([*vertices, vertices[0]], 2)):
+        bx, by, bz = py * qz - pz * qy, pz * qx - px * qz, px * qy - py * qx
+        x, y, z = ay * bz - az * by, az * bx - ax * bz, ax * by - ay * bx
+        turn = math.atan2(math.sqrt(x * x + y * y + z * z), ax * bx + ay * by + az * bz)
+        total += turn if x * px + y * py + z * pz >= 0 else -turn
+        ax, ay, az = bx, by, bz
     return total
 
 
@@ -240,7 +268,7 @@ class Polygon:
         self.outer = outer
         self.holes = holes
 
-    @cached_property
+    @lazy
     def _hole_tree(self) -> BoxTree:
         return BoxTree([hole.bounds for hole in self.holes])
 
@@ -267,6 +295,14 @@ class Polygon:
         if not self.outer.contains(p):
             return False
         return not any(hole.strictly_contains(p) for hole in self._holes_at(p))
+
+    def side_of(self, center: Vector, radius: float) -> Side:
+        side = self.outer.side_of(center, radius)
+        if side is Side.INSIDE and self.holes:
+            for hole in self._holes_near(boxes.padded(center + center, radius)):
+                if (found := hole.side_of(center, radius)) is not Side.OUTSIDE:
+                    return Side.OUTSIDE if found is Side.INSIDE else found
+        return side
 
     def contains_line(self, line: EdgeIndex) -> bool:
         return all(map(self.contains_point, _samples(line, self._edges_near(line))))
@@ -332,10 +368,6 @@ class Polygon:
         if self.contains_point(p):
             return 0.0
         return min(loop.distance(p) for loop in self.loops())
-
-    def farthest(self, p: Vector) -> float:
-        """Return the angle from a point to the polygon's farthest point."""
-        return math.pi - self.distance(sphere.opposite(p))
 
 
 def _samples(line: EdgeIndex, near: _NearEdges) -> Iterator[Vector]:

@@ -4,24 +4,32 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from operator import itemgetter
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_query.filters.traverse import Test, match_path
-from psdb_query.geo.geojson import has_valid_rings, parse_stored, usual_point
+from psdb_query.geo.geojson import parse_stored, usual_point
+from psdb_query.geo.loops import Side
 from psdb_query.geo.regions import Cap, NearPoint, Region
 from psdb_query.geo.shapes import Geometry
 from psdb_query.geo.sphere import angle
 from psdb_query.geo.stored_shapes import SHAPE_CACHE
 
+_CLEARANCE: Final = 1e-7
+"""At this angle from a boundary, neither tolerance nor rounding affects the exact test."""
+_SAMPLED_VERTICES: Final = 4
 
-def within(region: Region) -> Test:
-    """Compile `$geoWithin`, which matches a geometry that lies entirely in the region."""
+
+def within(region: Region, *, by_caps: bool = False, is_validated: bool = False) -> Test:
+    """Compile `$geoWithin`, which matches a geometry that lies entirely in the region.
+
+    `by_caps` tries a shape's bounding cap before its edges. `is_validated` trusts its rings.
+    """
     if isinstance(region, (Cap, Geometry)):
-        return lambda value: _on_sphere(value, region.contains)
+        return _on_sphere(region, region.contains, Side.OUTSIDE if by_caps else None, is_validated)
     contains_flat = region.contains_flat
 
     def test(value: Any) -> bool:
@@ -33,36 +41,54 @@ def within(region: Region) -> Test:
     return test
 
 
-def intersects(region: Region) -> Test:
-    """Compile `$geoIntersects`."""
+def intersects(region: Region, *, by_caps: bool = False, is_validated: bool = False) -> Test:
+    """Compile `$geoIntersects`, with the arguments of `within`."""
     assert isinstance(region, (Cap, Geometry))
-    return lambda value: _on_sphere(value, region.intersects)
+    return _on_sphere(region, region.intersects, Side.INSIDE if by_caps else None, is_validated)
 
 
-def _on_sphere(value: Any, relation: Callable[[Geometry], bool]) -> bool:
-    if value.__class__ is not list and value.__class__ is not dict:
-        return False
-    if point := usual_point(value):
-        return relation(Geometry((point,)))
-    shape = _shape_of(value)
-    # A stored polygon with strict winding order never matches, nor does an out-of-range pair.
-    if (geometry := shape.geometry) is None or geometry.strict:
-        return False
-    if not (geometry.points or geometry.lines or geometry.polygons) or not relation(geometry):
-        return False
-    return shape.is_valid(value)  # validation is the slower test, so it comes last
+def _on_sphere(
+    region: Cap | Geometry, exact: Callable[..., bool], decisive: Side | None, is_validated: bool
+) -> Test:
+    def test(value: Any) -> bool:
+        if value.__class__ is not list and value.__class__ is not dict:
+            return False
+        if point := usual_point(value):
+            return exact(Geometry((point,)))
+        shape = _shape_of(value)
+        # A stored polygon with strict winding order never matches, nor does an out-of-range pair.
+        if (geometry := shape.geometry) is None or geometry.strict or not geometry.vertices:
+            return False
+        side = Side.BOUNDARY if decisive is None else _side_of(geometry, region, decisive)
+        if not (exact(geometry) if side is Side.BOUNDARY else side is Side.INSIDE):
+            return False
+        return is_validated or shape.validated(value) is not None  # validation is the slower test
+
+    return test
+
+
+def _side_of(geometry: Geometry, region: Cap | Geometry, decisive: Side) -> Side:
+    """Return the side of a shape's bounding cap, or `decisive` if a sampled vertex lies there."""
+    cap, vertices = geometry.cap, geometry.vertices
+    side = Side.BOUNDARY if cap is None else region.side_of(cap[0], cap[1] + _CLEARANCE)
+    if side is Side.BOUNDARY and (isinstance(region, Cap) or region.polygons):
+        for vertex in vertices[:: len(vertices) // _SAMPLED_VERTICES or 1]:
+            if region.side_of(vertex, _CLEARANCE) is decisive:
+                return decisive
+    return side
 
 
 class _Shape(Struct):
-    """A stored value, parsed without the check for rings that cross themselves."""
+    """A stored value, parsed without comparing the edges of its polygons."""
 
     geometry: Geometry | None
-    _is_valid: bool | None = None
+    _is_checked: bool = False
 
-    def is_valid(self, value: Any) -> bool:
-        if self._is_valid is None:
-            self._is_valid = self.geometry is not None and has_valid_rings(self.geometry, value)
-        return self._is_valid
+    def validated(self, value: Any) -> Geometry | None:
+        """Return the geometry if it is valid. The full parse replaces it, with its edge indexes."""
+        if not self._is_checked and self.geometry is not None and self.geometry.polygons:
+            self.geometry, self._is_checked = parse_stored(value), True
+        return self.geometry
 
 
 def _shape_of(value: Any) -> _Shape:
@@ -82,9 +108,8 @@ def distance_of_value(near: NearPoint) -> Callable[[Any], float | None]:
             return None
         if near.point is not None and (point := usual_point(value)):
             return near.distance_of_angle(angle(near.point, point))
-        if (geometry := (shape := _shape_of(value)).geometry) is None or geometry.strict:
-            return None
-        return near.distance(geometry) if shape.is_valid(value) else None
+        geometry = _shape_of(value).validated(value)
+        return None if geometry is None or geometry.strict else near.distance(geometry)
 
     return distance
 

@@ -7,6 +7,7 @@ import math
 from msgspec import Struct
 
 from psdb_query.geo import sphere
+from psdb_query.geo.loops import Side
 from psdb_query.geo.shapes import Geometry
 from psdb_query.geo.sphere import TOLERANCE, Vector
 
@@ -71,6 +72,10 @@ class Cap(Struct, frozen=True):
 
     center: Vector
     radius: float
+
+    def side_of(self, center: Vector, radius: float) -> Side:
+        gap = sphere.angle(self.center, center) - self.radius
+        return Side.BOUNDARY if abs(gap) <= radius else Side.OUTSIDE if gap > 0 else Side.INSIDE
 
     def contains(self, geometry: Geometry) -> bool:
         return geometry.farthest(self.center) <= self.radius + TOLERANCE

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import math
-from functools import cached_property
-from itertools import pairwise
+from collections.abc import Sequence
+from itertools import chain, pairwise
 
 from msgspec import Struct
 
@@ -12,7 +12,8 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.geo import boxes, sphere
 from psdb_query.geo.boxes import Bounds, BoxTree
 from psdb_query.geo.edge_index import EdgeIndex
-from psdb_query.geo.loops import Polygon, on_line
+from psdb_query.geo.lazy import lazy
+from psdb_query.geo.loops import Polygon, Side, on_line
 from psdb_query.geo.sphere import TOLERANCE, Vector
 
 type _Primitive = Vector | EdgeIndex | Polygon
@@ -33,10 +34,25 @@ class Geometry(Struct, frozen=True, dict=True):
     flat: tuple[float, float] | None = None
     strict: bool = False
 
-    @cached_property
+    @lazy
     def _indexed(self) -> tuple[list[_Primitive], BoxTree]:
         primitives = self._primitives()
         return primitives, BoxTree([_bounds_of(primitive) for primitive in primitives])
+
+    @lazy
+    def cap(self) -> tuple[Vector, float] | None:
+        """The center and radius of a bounding cap, or None if the geometry may be large."""
+        return None if self.strict else sphere.bounding_cap(self.vertices)
+
+    @lazy
+    def vertices(self) -> list[Vector]:
+        """The points of all `outlines`."""
+        return list(chain.from_iterable(self.outlines()))
+
+    def outlines(self) -> list[Sequence[Vector]]:
+        """Return the vertices of each primitive, without those of holes."""
+        exteriors = [polygon.outer.outline for polygon in self.polygons]
+        return [*zip(self.points), *self.lines, *exteriors]
 
     def _primitives(self) -> list[_Primitive]:
         return [*self.points, *map(EdgeIndex, paced(self.lines, 20)), *self.polygons]
@@ -47,6 +63,25 @@ class Geometry(Struct, frozen=True, dict=True):
         if len(primitives) == 1 and type(other) is tuple:
             return primitives  # the common case, in which the test costs less than the search
         return [primitives[at] for at in tree.search(_bounds_of(other))]
+
+    def side_of(self, center: Vector, radius: float) -> Side:
+        """Return where a cap lies. It is inside only if it is within one polygon."""
+        primitives, tree = self._indexed
+        if len(primitives) > 1:
+            primitives = [primitives[at] for at in tree.search(boxes.around([center], radius))]
+        found = Side.OUTSIDE
+        for primitive in paced(primitives, 10):
+            if isinstance(primitive, Polygon):
+                if (side := primitive.side_of(center, radius)) is Side.INSIDE:
+                    return side
+                found = side if side is Side.BOUNDARY else found
+            elif (
+                sphere.angle(primitive, center) <= radius
+                if isinstance(primitive, tuple)
+                else on_line(center, primitive, radius)
+            ):
+                found = Side.BOUNDARY
+        return found
 
     def contains(self, other: Geometry) -> bool:
         """Return whether each primitive of `other` lies within one polygon of this geometry."""

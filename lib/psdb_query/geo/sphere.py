@@ -7,8 +7,11 @@ that are neither equal nor antipodal. Angles are in radians.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import repeat
 from typing import Final
+
+from psdb_base.scheduling.pausing import paced
 
 type Vector = tuple[float, float, float]
 
@@ -19,12 +22,13 @@ TOLERANCE: Final = 1e-9
 """Points closer than this angle (six millimeters on Earth) count as touching."""
 
 _TINY: Final = 1e-15
+_DEGREE: Final = math.pi / 180
+_CONVEX_RADIUS_MAX: Final = 1.56
 
 
 def from_degrees(longitude: float, latitude: float) -> Vector:
     """Return the point at a longitude and latitude."""
-    phi = math.radians(latitude)
-    theta = math.radians(longitude)
+    phi, theta = latitude * _DEGREE, longitude * _DEGREE
     # All representations of a pole, or of a point on the antimeridian, must give equal
     # vectors. The sign of zero records the side of the antimeridian; see `is_across_antimeridian`.
     flat = 0.0 if abs(latitude) == 90 else math.cos(phi)
@@ -77,12 +81,19 @@ def linear_combination(a: Vector, s: float, b: Vector, t: float) -> Vector:
     return (a[0] * s + b[0] * t, a[1] * s + b[1] * t, a[2] * s + b[2] * t)
 
 
-def total(vectors: Iterable[Vector]) -> Vector:
-    """Return the sum of vectors."""
+def bounding_cap(points: Sequence[Vector]) -> tuple[Vector, float] | None:
+    """Return the center and radius of a cap around points, if it is smaller than a hemisphere.
+
+    Such a cap is convex, so it also contains the edges between them, and the area within those.
+    """
     x = y = z = 0.0
-    for dx, dy, dz in vectors:
+    for dx, dy, dz in paced(points):
         x, y, z = x + dx, y + dy, z + dz
-    return (x, y, z)
+    if (size := math.hypot(x, y, z)) < TOLERANCE:
+        return None
+    center = x / size, y / size, z / size
+    radius = 2 * math.asin(min(1.0, max(map(math.dist, repeat(center), paced(points))) / 2))
+    return (center, radius) if radius < _CONVEX_RADIUS_MAX else None
 
 
 def opposite(a: Vector) -> Vector:

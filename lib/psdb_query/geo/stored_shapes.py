@@ -1,6 +1,6 @@
 """A process-wide cache of what was parsed from stored shapes, by their BSON.
 
-Parsing and validating a polygon costs a hundred times as much as testing a point against it, and
+Parsing and validating a polygon costs many times as much as testing a point against it, and
 every query meets the same polygons again. This module imports no geometry, because a member counts
 the cache toward its memory from the start.
 """

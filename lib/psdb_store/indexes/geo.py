@@ -135,7 +135,7 @@ def _sphere_cells(value: Any, doc: Document) -> list[int]:
         raise MongoError(_NO_GEO_KEYS, message) from None
     if geometry.flat is not None:
         return [number_of(leaf_of(geometry.points[0]))]
-    covering = cover_geometry(geometry, STORED_CELLS_MAX)
+    covering = cover_geometry(geometry, STORED_CELLS_MAX, is_rough=True)
     if len(covering) == 1 and covering[0][1] < LEVEL_MAX:
         # A search may then assume that an index has only leaf cells, unless it is multikey.
         covering = list(children_of(covering[0]))

@@ -13,7 +13,7 @@ from psdb_store.indexes.btree import LEAF_ENTRIES
 from psdb_store.pages.directory import PAGE_RECORDS
 from psdb_store.records.collection import Collection
 
-FORMAT: Final = 4
+FORMAT: Final = 5
 """Increase this when a key or the layout of a page changes. `test_key_version.py` checks that."""
 
 

@@ -251,7 +251,7 @@ class Fetch(Node, Struct, frozen=True):
             return scanning.Fetch(child, query.state, selector, trusted, None, self.array_state)
         compiled = partial(_selector_of, self.unanswered, query)
         is_guard = isinstance(self.unanswered, tree.Guard)
-        residual = compiled() if is_guard else compiled
+        residual = compiled() if is_guard or self.indexes[0].kind == "2dsphere" else compiled
         stage = scanning.CountOwned if is_guard and query.count else scanning.Fetch
         return stage(child, query.state, selector, self.indexes, residual, self.array_state)
 

@@ -470,6 +470,20 @@ class ArgumentQuery(Query):
         self.command = {"aggregate": name, "pipeline": source.expand([join]), "cursor": {}}
 
 
+class RegionQuery(Query):
+    """A search for the triangles that lie in a region or intersect it."""
+
+    def __init__(self, source, name):
+        self.name, self.paths, self.ordered = name, [], False
+        region = {"$geometry": tuple(triangle(x, -1.25, size) for x in (-2, 3) for size in (2, 9))}
+        match = {"$match": {"area": {("$geoWithin", "$geoIntersects"): region}}}
+        self.command = {"aggregate": name, "pipeline": source.expand([match]), "cursor": {}}
+
+
+def triangle(x, y, size):
+    return {"type": "Polygon", "coordinates": [[[x, y], [x + size, y], [x, y + size], [x, y]]]}
+
+
 class SkewedQuery(Query):
     """A read of a large collection or one of its views, usually by a join from a small one."""
 

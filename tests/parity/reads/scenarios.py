@@ -20,9 +20,11 @@ from parity.reads.queries import (
     Pipeline,
     Query,
     RangeQuery,
+    RegionQuery,
     SelectiveQuery,
     SkewedQuery,
     ViewQuery,
+    triangle,
 )
 from parity.reads.scripts import DATABASE
 from parity.reads.spellings import Speller
@@ -218,12 +220,15 @@ class Scenario:
 
     def _add_argument_round(self):
         shapes = [{"_id": n, "k": VALUES["k"], "t": VALUES["t"], "at": [n, 0.5]} for n in range(8)]
+        shapes = [shape | {"area": triangle(*shape["at"], 0.9)} for shape in shapes]
         self._collations["places"] = SIMPLE
         self._both(insert="places", documents=self._variation.expand(shapes))
         self._both(createIndexes="places", indexes=[{"key": {"at": "2d"}, "name": "at"}])
+        self._both(createIndexes="places", indexes=[{"key": {"area": "2dsphere"}, "name": "area"}])
         self._placements["places"] = self.sharded and self._place("places", may_move=False)
         for _ in range(6):
             self._add_query(ArgumentQuery(self._variation, "places"), {})
+        self._add_query(RegionQuery(self._variation, "places"), {})
 
     def _add_range_round(self):
         """Widen a range until its cached plan exceeds its allowance, and must compete again."""

@@ -32,4 +32,4 @@ def test_a_change_of_keys_increases_the_version():
         index = make_index(c, check({"key": pattern, "name": "i"}), 0)
         entries += [bytes([number]) + key for a in values for key in index.keys_of({"a": a})]
     digest = blake2b(BTree(sorted(entries)).tobytes(), digest_size=8).hexdigest()
-    assert (key_version.FORMAT, digest) == (4, "202f8acb36632470")
+    assert (key_version.FORMAT, digest) == (5, "4a00e83ae40f230f")

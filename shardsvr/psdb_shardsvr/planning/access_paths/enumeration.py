@@ -150,11 +150,21 @@ def with_fetch(access: Access, scan: Node, predicates: Predicates) -> Node:
         if (condition := conjunction(on_keys)) is not None:
             scan = FilteredIndexScan(*astuple(scan), filter=condition)
             rest = [node for node in rest if not is_on_keys(access, node)]
+    if index.kind == "2dsphere" and index.multikey:  # otherwise it has only points
+        left = conjunction([_validated(node, index) for node in paced(predicates.conjuncts)])
+        return nodes.Fetch(scan, conjunction(rest), (index,), True, left, access.array_state)
     known = bounds.answered | bounds.enforced
     if not known or index.kind != "btree" or (index.multikey and arrays is None):
         return nodes.Fetch(scan, conjunction(rest), (index,))
     left = residual_of(predicates, known)
     return nodes.Fetch(scan, conjunction(rest), (index,), left is not None, left, arrays)
+
+
+def _validated(node: tree.Node, index: Index) -> tree.Node:
+    """Mark a condition on shapes that were validated when the index made their keys."""
+    if isinstance(node, (tree.GeoIntersects, tree.GeoWithin)):
+        return replace(node, is_validated=index.key_pattern.get(node.path) == "2dsphere")
+    return node
 
 
 def whole_index_candidates(
