@@ -36,12 +36,12 @@ UNITS: Final = sorted(
 )  # fmt: skip
 """Patterns for unit words, longest first. Singular `week` is allowed only in some forms."""
 _WORD: Final = re.compile(r"[^ \t,;:/.()-]+")
+_SHORT_DAYS: Final = {name[:3]: number for name, number in DAYS.items()}
 
 
 def day_of_week(word: str) -> int | None:
     """Return 0 for Sunday to 6 for Saturday. Only the first three letters are compared."""
-    found = (number for name, number in DAYS.items() if name[:3] == word[:3])
-    return next(found, None)
+    return _SHORT_DAYS.get(word[:3])
 
 
 class Relative(Struct):
@@ -99,13 +99,14 @@ class Relative(Struct):
         """Apply the relative terms to a local time in milliseconds."""
         if self.weekday is not None:
             local += self._to_weekday(local // MS_DAY) * MS_DAY
-        days, time = divmod(local, MS_DAY)
-        year, month, day = calendar.civil_from_days(days)
-        month += self.months
-        day += self.days
-        if self.edge:
-            month, day = (month, 1) if self.edge > 0 else (month + 1, 0)
-        local = calendar.join(year, month, day, 0, 0, 0, time + self.ms)
+        if self.months or self.edge:
+            days, time = divmod(local, MS_DAY)
+            year, month, day = calendar.civil_from_days(days)
+            month += self.months
+            if self.edge:
+                month, day = (month, 1) if self.edge > 0 else (month + 1, 0)
+            local = calendar.join(year, month, day, 0, 0, 0, time)
+        local += self.ms + (0 if self.edge else self.days * MS_DAY)
         if self.nth is not None:
             local = self._nth_weekday(local)
         if self.workdays is not None:

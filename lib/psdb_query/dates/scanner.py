@@ -267,7 +267,7 @@ def _date_and_time(scan: _Scanner, text: str) -> None:
 def _common_log(scan: _Scanner, text: str) -> None:
     if scan.begin_time() and scan.begin_date():
         day, year, hour, minute, second = map(int, _numbers(text)[:5])
-        scan.parsed.set_date(year, _month_of(text), day)
+        scan.parsed.set_date(year, month_number(text.split("/")[1]), day)
         scan.parsed.set_time(hour, minute, second)
         scan.set_zone(text.rpartition(" ")[2])
 

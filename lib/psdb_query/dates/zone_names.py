@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 ABBREVIATIONS: Final[dict[str, int]] = {
     "A": 3600, "ACDT": 37800, "ACST": 34200, "ADDT": -7200, "ADT": -10800, "AEDT": 39600,
@@ -37,7 +39,7 @@ _DIGITS: Final = re.compile(r"([0-9]{1,2}?)(?:([0-9]{2})([0-9]{2})?)?\Z")
 _WORD: Final = re.compile(r"([A-Za-z0-9/_+-]*)\)*")
 
 
-class ParsedZone(NamedTuple):
+class ParsedZone(Struct, frozen=True, gc=False):
     """A time zone parsed from a date string.
 
     Attributes:
