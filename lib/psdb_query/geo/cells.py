@@ -93,7 +93,7 @@ def cells_around(
     """
     rectangles: list[tuple[int, int, int, int, int]] = []
     for outline in paced(outlines, 10):
-        cap = sphere.bounding_cap(outline) if len(outline) > 1 else (outline[0], 0.0)
+        cap = sphere.bounding_cap(outline)
         if cap is None or cap[1] + margin > _PROJECTED_RADIUS_MAX:
             return ROOTS
         rectangles += _rectangles(outline, margin, cap[0], cap[1] + margin)

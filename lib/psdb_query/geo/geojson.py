@@ -107,7 +107,7 @@ def _line(value: Any) -> tuple[Vector, ...]:
 
 def _check_antipodes(points: list[Vector], prefix: str, value: Any) -> None:
     if max(map(math.dist, paced(points), points[1:]), default=0) < 1:
-        return
+        return  # no edge is that long
     for index, (a, b) in enumerate(pairwise(paced(points))):
         if math.hypot(a[0] + b[0], a[1] + b[1], a[2] + b[2]) < sphere.TOLERANCE:
             message = f"{prefix}: vertices {index} and {index + 1} are antipodal {text_of(value)}"

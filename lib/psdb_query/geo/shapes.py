@@ -46,7 +46,6 @@ class Geometry(Struct, frozen=True, dict=True):
 
     @lazy
     def vertices(self) -> list[Vector]:
-        """The points of all `outlines`."""
         return list(chain.from_iterable(self.outlines()))
 
     def outlines(self) -> list[Sequence[Vector]]:

@@ -1,8 +1,8 @@
 """Key generation for 2dsphere and 2d indexes: one entry per cell that a geometry touches.
 
 A geospatial field's key component is the sort key of the cell id, so its index bounds are ordinary
-integer intervals. Null stands for a missing geometry. In a 2dsphere index a point maps to its leaf
-cell and any other shape to a covering with cells of any size. A 2d index holds only points.
+integer intervals. Null stands for a missing geometry. In a 2dsphere index each point maps to its
+leaf cell, and lines and polygons to a covering with larger cells. A 2d index holds only points.
 
 The other fields of a compound index contribute their usual components in every combination;
 parallel arrays are allowed. A document with no geometry (null and `[]` count as none) has no
@@ -14,6 +14,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from itertools import product
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from psdb_base.documents import paths
 from psdb_base.documents.order import Collation, integer_key
@@ -30,7 +32,7 @@ from psdb_store.indexes.keys import NULL_KEY, KeyMaker, MultikeyPaths, make_plai
 declare_pure(__name__)
 
 STORED_CELLS_MAX: Final = 8
-"""Maximum number of cells in the covering of a stored shape other than a point."""
+"""Maximum number of cells in the covering of a stored shape's lines and polygons."""
 
 type Cells = Callable[[Any, Document], list[int]]
 """Maps (value at the indexed path, document) to cell ids."""
@@ -133,13 +135,13 @@ def _sphere_cells(value: Any, doc: Document) -> list[int]:
     except MongoError as error:
         message = f"Can't extract geo keys: {text_of(doc)}  {error.message}"
         raise MongoError(_NO_GEO_KEYS, message) from None
-    if geometry.flat is not None:
-        return [number_of(leaf_of(geometry.points[0]))]
-    covering = cover_geometry(geometry, STORED_CELLS_MAX, is_rough=True)
+    covering = list(map(leaf_of, paced(geometry.points, 3)))
+    if geometry.lines or geometry.polygons:
+        covering += cover_geometry(replace(geometry, points=()), STORED_CELLS_MAX, is_rough=True)
     if len(covering) == 1 and covering[0][1] < LEVEL_MAX:
         # A search may then assume that an index has only leaf cells, unless it is multikey.
         covering = list(children_of(covering[0]))
-    return list(map(number_of, covering))
+    return list(map(number_of, paced(covering, 2)))
 
 
 def _flat_cells(grid: Grid, value: Any, _doc: Document) -> list[int]:

@@ -154,6 +154,15 @@ def test_a_pair_beyond_the_sphere_has_an_empty_covering() -> None:
     assert cover_geometry(parse_stored([500, 3])) == []
 
 
+def test_a_search_between_the_points_of_a_multipoint_examines_nothing() -> None:
+    kit, points = indexed_kit(), [[x, y] for x in range(6) for y in range(6)]
+    kit.insert({"_id": 1, "v": {"type": "MultiPoint", "coordinates": points}})
+    for at, count in ([2, 2], 1), ([2.1, 2], 0):
+        query = {"v": {"$geoIntersects": {"$geometry": {"type": "Point", "coordinates": at}}}}
+        stats = kit.explain(query)["executionStats"]
+        assert stats["nReturned"] == stats["totalDocsExamined"] == count
+
+
 def test_an_indexed_polygon_is_not_validated_again() -> None:
     ring = [[math.cos(n / 100), math.sin(n / 100)] for n in range(600)]
     value, kit = {"type": "Polygon", "coordinates": [[*ring, ring[0]]]}, indexed_kit()
