@@ -99,15 +99,24 @@ def cells_around(
         rectangles += _rectangles(outline, margin, cap[0], cap[1] + margin)
     widest = max((max(i1 - i0, j1 - j0) for _, i0, i1, j0, j1 in paced(rectangles)), default=0)
     shift = max(LEVEL_MAX - finest, (widest // math.isqrt(cells_max)).bit_length())
-    found = {
-        (face, i, j)
+    found = [
+        (face, LEVEL_MAX - shift, i, j)
         for face, i0, i1, j0, j1 in paced(rectangles, 2)
         for i in range(i0 >> shift, (i1 >> shift) + 1)
         for j in range(j0 >> shift, (j1 >> shift) + 1)
-    }
-    while len(found) > cells_max and shift < LEVEL_MAX:
-        found, shift = {(face, i >> 1, j >> 1) for face, i, j in paced(found)}, shift + 1
-    return [(face, LEVEL_MAX - shift, i, j) for face, i, j in sorted(found)]
+    ]
+    return coarsened(found, cells_max)
+
+
+def coarsened(cells: Sequence[Cell], cells_max: int) -> list[Cell]:
+    """Replace cells of one level by their ancestors, until at most `cells_max` or roots remain."""
+    found: set[Cell] = set()
+    shift = 0
+    for face, level, i, j in paced(cells):
+        found.add((face, level - shift, i >> shift, j >> shift))
+        while len(found) > cells_max and shift < level:
+            found, shift = {(f, at - 1, u >> 1, v >> 1) for f, at, u, v in found}, shift + 1
+    return sorted(found)
 
 
 def _rectangles(

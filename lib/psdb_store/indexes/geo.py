@@ -1,8 +1,8 @@
 """Key generation for 2dsphere and 2d indexes: one entry per cell that a geometry touches.
 
 A geospatial field's key component is the sort key of the cell id, so its index bounds are ordinary
-integer intervals. Null stands for a missing geometry. In a 2dsphere index each point maps to its
-leaf cell, and lines and polygons to a covering with larger cells. A 2d index holds only points.
+integer intervals. Null stands for a missing geometry. In a 2dsphere index a few points map to
+their leaf cells, and other shapes to a covering with larger cells. A 2d index holds only points.
 
 The other fields of a compound index contribute their usual components in every combination;
 parallel arrays are allowed. A document with no geometry (null and `[]` count as none) has no
@@ -23,7 +23,7 @@ from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import declare_pure, paced
 from psdb_query.describe import text_of
-from psdb_query.geo.cells import LEVEL_MAX, children_of, leaf_of, number_of
+from psdb_query.geo.cells import LEVEL_MAX, children_of, coarsened, leaf_of, number_of
 from psdb_query.geo.cover import cover_geometry
 from psdb_query.geo.geojson import is_number, number, read_stored, shape_error, usual_point
 from psdb_query.geo.grid import Grid
@@ -33,6 +33,8 @@ declare_pure(__name__)
 
 STORED_CELLS_MAX: Final = 8
 """Maximum number of cells in the covering of a stored shape's lines and polygons."""
+_POINT_CELLS_MAX: Final = 64
+"""The same for its points. A compound index multiplies the keys of its fields."""
 
 type Cells = Callable[[Any, Document], list[int]]
 """Maps (value at the indexed path, document) to cell ids."""
@@ -135,13 +137,13 @@ def _sphere_cells(value: Any, doc: Document) -> list[int]:
     except MongoError as error:
         message = f"Can't extract geo keys: {text_of(doc)}  {error.message}"
         raise MongoError(_NO_GEO_KEYS, message) from None
-    covering = list(map(leaf_of, paced(geometry.points, 3)))
+    covering = coarsened(list(map(leaf_of, paced(geometry.points, 3))), _POINT_CELLS_MAX)
     if geometry.lines or geometry.polygons:
         covering += cover_geometry(replace(geometry, points=()), STORED_CELLS_MAX, is_rough=True)
     if len(covering) == 1 and covering[0][1] < LEVEL_MAX:
         # A search may then assume that an index has only leaf cells, unless it is multikey.
         covering = list(children_of(covering[0]))
-    return list(map(number_of, paced(covering, 2)))
+    return list(map(number_of, covering))
 
 
 def _flat_cells(grid: Grid, value: Any, _doc: Document) -> list[int]:

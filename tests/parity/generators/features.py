@@ -121,6 +121,7 @@ _GEOMETRIES = {
     "points": _shape("Point", lambda _rng, at: _position(*at)),
     "multipoints": _shape("MultiPoint", lambda rng, at: _ring(rng, at, 5)),
     "scattered multipoints": _shape("MultiPoint", lambda rng, at: _track(rng, at, 30, 0.3)),
+    "large multipoints": _shape("MultiPoint", lambda rng, at: _track(rng, at, 200, 0.005)),
     "segments": _shape("LineString", lambda rng, at: _track(rng, at, 2, 0.002)),
     "lines": _shape("LineString", lambda rng, at: _ring(rng, at, 20)),
     "long lines": _shape("LineString", lambda rng, at: _track(rng, at, 200, 0.005)),

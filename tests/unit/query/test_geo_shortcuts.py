@@ -163,6 +163,21 @@ def test_a_search_between_the_points_of_a_multipoint_examines_nothing() -> None:
         assert stats["nReturned"] == stats["totalDocsExamined"] == count
 
 
+@pytest.mark.parametrize("seed", range(6))
+def test_a_large_multipoint_has_few_keys_and_is_found_at_each_point(seed: int) -> None:
+    shapes, kit = Shapes(seed), indexed_kit()
+    points = [shapes.position(complex(n % 20, n // 20)) for n in range(400)]
+    kit.insert({"_id": 1, "v": {"type": "MultiPoint", "coordinates": points}})
+    everywhere = {"v": {"$geoWithin": {"$centerSphere": [[0, 0], 4]}}}
+    stats = kit.explain(everywhere)["executionStats"]
+    assert stats["nReturned"] == 1
+    assert 0 < stats["totalKeysExamined"] <= 64
+    for at in points[::37]:
+        point = {"$geometry": {"type": "Point", "coordinates": at}}
+        assert kit.ids({"v": {"$geoIntersects": point}}) == [1]
+        assert kit.ids({"v": {"$near": point | {"$maxDistance": 0.01}}}) == [1]
+
+
 def test_an_indexed_polygon_is_not_validated_again() -> None:
     ring = [[math.cos(n / 100), math.sin(n / 100)] for n in range(600)]
     value, kit = {"type": "Polygon", "coordinates": [[*ring, ring[0]]]}, indexed_kit()
