@@ -60,7 +60,7 @@ MISSING: Final = Missing.MISSING
 class Undefined(enum.Enum):
     """The type of `UNDEFINED`, BSON's deprecated type 6."""
 
-    UNDEFINED = "undefined"
+    UNDEFINED = ...  # orjson writes a member as its value, so that value must not be JSON
 
 
 UNDEFINED: Final = Undefined.UNDEFINED

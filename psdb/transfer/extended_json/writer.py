@@ -85,10 +85,9 @@ def _compact(raw: bytes, document: Document) -> bytes:
     """Return what `to_json` does, several times as fast. Exponents may be spelled differently."""
     try:
         text = orjson.dumps(document, _default, _PASS_THROUGH)
-    except TypeError:  # a repeated field name
+    except TypeError:  # a repeated field name, or undefined
         return to_json(document).encode()
-    # orjson writes NaN as null, and an enumeration as its value.
-    if b'"undefined"' in text or (b"null" in text and bson_codec.may_be_non_finite(raw)):
+    if b"null" in text and bson_codec.may_be_non_finite(raw):  # orjson writes NaN as null
         return to_json(document).encode()
     return text
 

@@ -34,6 +34,17 @@ def line_of(doc: dict[str, Any]) -> bytes:
     return extjson.document_line(bson_codec.encode(doc), doc)
 
 
+def lines_of_update(doc: dict[str, Any]) -> list[bytes]:
+    """Return the lines of a replacement and of a diff, which are not compared with their BSON."""
+    replacement = extjson.document_line(bson_codec.encode(doc), doc, is_source=True)
+    return [replacement, *extjson.document_lines([doc])]
+
+
+@pytest.mark.parametrize("value", [UNDEFINED, Symbol("a"), DBPointer("a.b", OID)])
+def test_the_lines_of_an_update_keep_a_deprecated_type(value: Any) -> None:
+    assert lines_of_update({"a": [value]}) == [line_of({"a": [value]})] * 2
+
+
 @pytest.mark.parametrize(
     ("value", "text"),
     [
@@ -181,6 +192,7 @@ def test_every_document_survives_its_line(doc: dict[str, Any]) -> None:
     assert b"\n" not in line
     parsed = orjson.loads(line)
     assert extjson.raw_from_line(parsed) == raw
+    assert [extjson.raw_from_line(orjson.loads(one)) for one in lines_of_update(doc)] == [raw] * 2
     assert bson_codec.encode(extjson.from_json(parsed)) == raw
     assert read_document(orjson.loads(line), line.count(b'{"$'))[0] == raw
     if batch := extjson.plain_lines([raw, raw], raw + raw, 200):
