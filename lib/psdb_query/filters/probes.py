@@ -15,7 +15,6 @@ from psdb_query.context import CompileContext
 from psdb_query.filters.predicates import comparison
 from psdb_query.filters.traverse import Test
 
-_OPERANDS_MAX: Final = 16
 _VALUES_MAX: Final = 256
 
 
@@ -38,13 +37,15 @@ def _probe(value: Any, ctx: CompileContext, budget: Iterator[int]) -> Any:
 
 def probed(is_equal: Test, operands: Sequence[Any], ctx: CompileContext) -> Test:
     """Speed up the test for equality with some operands, if they are a few small containers."""
-    if len(operands) > _OPERANDS_MAX or not all(type(one) in (dict, list) for one in operands):
+    if not all(type(one) in (dict, list) for one in operands[:_VALUES_MAX]):
         return is_equal
     budget = iter(range(_VALUES_MAX))
     try:
         probes = [_probe(operand, ctx, budget) for operand in operands]
     except StopIteration:
         return is_equal
-    if not (probes and ctx.uses("probeContainers")):
+    # Each probe compares at least one value, whereas a key encodes those of one container.
+    values = next(budget, _VALUES_MAX)
+    if not (0 < len(probes) ** 2 <= values and ctx.uses("probeContainers")):
         return is_equal
     return lambda value: any(map(eq, probes, repeat(value))) and is_equal(value)

@@ -41,3 +41,11 @@ def test_a_probe_decides_as_the_keys_do():
             passes = probed(lambda _: True, [operand], CompileContext(collation=collation))
             is_equal = order.key(operand, collation) == order.key(value, collation)
             assert passes(value) == is_equal, (operand, value)
+
+
+def test_many_small_operands_are_compared_by_their_keys():
+    def is_probed(count, fields):
+        operands = [dict.fromkeys("abcdefgh"[:fields], n) for n in range(count)]
+        return probed(bool, operands, CompileContext()) is not bool
+
+    assert [is_probed(3, 2), is_probed(9, 2), is_probed(9, 8)] == [True, False, True]
