@@ -70,6 +70,7 @@ class Upkeep:
         self.confirmed_at = self._listed_at = -math.inf
         self._is_due, self._is_new_series = asyncio.Event(), asyncio.Event()
         self._damaged: set[str] = set()
+        self._oldest_log: tuple[str, int, int] | None = None
 
     def continue_with(self, history: str, following: Log) -> None:
         """Take note that the follower has attached."""
@@ -124,12 +125,16 @@ class Upkeep:
         if (name, following.series) != (self._history, self.series):
             return  # another round is due
         own = [log for log in history.logs if log.series == self.series]
-        is_short = not own or history.is_lost or own[-1].last + 1 < following.first
+        # A log that an earlier listing had shows that only the full backups are missing.
+        oldest = (name, history.logs[0].series, history.logs[0].first) if own else None
+        is_emptied = history.is_lost and oldest != self._oldest_log
+        is_short = not own or is_emptied or own[-1].last + 1 < following.first
         if is_short or (history.logs[-1].series, history.logs[-1].last) >= self._following[:2]:
             self.is_follower_misplaced = True
         if is_short:
             self.is_restorable = False
             raise CommandError(f"{self._store.name} has lost the last objects of {name}")
+        self._oldest_log = oldest
         wholes = [one for one in history.fulls if one.is_whole and one.name not in self._damaged]
         latest = next((one for one in reversed(wholes) if one.series == self.series), None)
         chain = history.chain(latest) if latest else []

@@ -191,6 +191,26 @@ def test_the_daily_listing_replaces_a_missing_object(lost, monkeypatch):
 
 
 @pytest.mark.long
+def test_the_daily_listing_replaces_the_only_full_backup_of_a_pruned_history(monkeypatch):
+    monkeypatch.setattr(upkeep, "_DAY_SECONDS", 40)
+
+    async def script(trial):
+        client, store = trial.router_client(), MemoryStore()
+        running = await _started(trial, store, keep_seconds=1)
+        await set_all(client, 1)
+        await asyncio.sleep(130)
+        assert History(store, histories_in(store)[0]).logs[0].first > 0
+        for key in [key for key in store.objects if key[1].startswith("full")]:
+            del store.objects[key]
+        await set_all(client, 2)
+        await asyncio.sleep(50)
+        running.kill()
+        assert await items_of(trial, *fetch(store, None)) == all_at(2)
+
+    run(script)
+
+
+@pytest.mark.long
 def test_an_emptied_bucket_gets_no_backup_until_the_user_asks():
     async def script(trial):
         client, store = trial.router_client(), MemoryStore()
