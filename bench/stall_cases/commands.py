@@ -22,6 +22,7 @@ from stall_cases.model import (
     IN_TRANSACTION,
     INDEXED,
     MEDIUM,
+    MULTIPOINT,
     NESTED,
     POLYGON,
     ROWS,
@@ -268,6 +269,7 @@ def _large_documents() -> Iterator[Case]:
         (ARRAY, {"a": 1}),
         (TEXT, {"s": "text"}),
         (POLYGON, {"at": "2dsphere"}),
+        (MULTIPOINT, {"at": "2dsphere"}),
     ):
         target = EMPTY._replace(name=f"index {key}", indexes=(key,) if key else ())
         variant = f"indexed {data.name}" if key else data.name
@@ -286,6 +288,10 @@ def _large_documents() -> Iterator[Case]:
             lambda n: insert([{"d": START, "a": items(n)}]),
             SUBDOCUMENTS_MAX,
         )
+    images = {"changeStreamPreAndPostImages": {"enabled": True}}
+    imaged = NESTED._replace(name="pre-images", options=images)
+    for name in ("delete", "update"):
+        yield case(name, imaged.name, imaged, lambda _, c=_WRITES[name]: c, None)
     multikey = ARRAY._replace(name="indexed array", indexes=({"a": 1},))
     for name, command in (
         ("delete", _WRITES["delete"]),

@@ -149,6 +149,11 @@ TEXT = Data(
     "string", lambda n: [{"_id": 0, "s": "lorem ipsum dolor s " * (n // 20)}], CHARACTERS_MAX
 )
 POLYGON = Data("polygon", lambda n: [{"_id": 0, "at": ring(n)}], 400_000)
+MULTIPOINT = Data(
+    "multipoint",
+    lambda n: [{"_id": 0, "at": {"type": "MultiPoint", "coordinates": ring(n)["coordinates"][0]}}],
+    400_000,
+)
 
 
 def aggregate(*stages: Document, source: str | int = "c") -> Document:
