@@ -15,6 +15,7 @@ from itertools import islice, pairwise
 from typing import Any, Final
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from psdb_base.scheduling.pausing import paced
 from psdb_query.geo import sphere
@@ -31,6 +32,7 @@ FINEST: Final = 23
 """The finest level used in coverings. Its cells are about one meter wide."""
 _SLACK: Final = 1e-8
 """The angle by which a covering extends beyond its shape, because touching counts as a match."""
+_PIECE_EDGES: Final = 24
 
 INSIDE: Final = object()
 """Marks a cell that lies entirely inside the shape."""
@@ -114,7 +116,7 @@ def cover_geometry(
 
     A rough covering, which suits an index, is subdivided only if it starts with the whole sphere.
     """
-    outlines = geometry.outlines()
+    outlines = replace(geometry, lines=tuple(_pieces(geometry.lines))).outlines()
     start = ROOTS if geometry.strict else cells_around(outlines, _SLACK, cells_max, FINEST)
     if is_rough and start is not ROOTS:
         return list(start)
@@ -124,6 +126,13 @@ def cover_geometry(
         [(polygon, list(polygon.edges())) for polygon in geometry.polygons],
     )
     return cover(_clip_primitives, primitives, cells_max, start)
+
+
+def _pieces(lines: Iterable[tuple[Vector, ...]]) -> Iterator[tuple[Vector, ...]]:
+    """Split long lines, because a diagonal one leaves most of its bounding rectangle empty."""
+    for line in paced(lines):
+        for start in paced(range(0, max(1, len(line) - 1), _PIECE_EDGES)):
+            yield line[start : start + _PIECE_EDGES + 1]
 
 
 def _clip_primitives(center: Vector, radius: float, primitives: _Primitives) -> ClippedShape:

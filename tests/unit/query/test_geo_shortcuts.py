@@ -186,3 +186,12 @@ def test_an_indexed_polygon_is_not_validated_again() -> None:
     assert kit.ids(query) == [1]  # the first search imports and compiles
     kit.insert({"_id": 2, "v": value})
     assert calls_of(lambda: kit.ids(query)) < calls_of(lambda: parse_stored(value))
+
+
+def test_a_search_beside_a_long_diagonal_line_examines_nothing() -> None:
+    kit, points = indexed_kit(), [[10 + n / 200, 20 + n / 200] for n in range(200)]
+    kit.insert({"_id": 1, "v": {"type": "LineString", "coordinates": points}})
+    for at, count in (points[0], 1), (points[48], 1), (points[-1], 1), ([10, 21], 0), ([11, 20], 0):
+        query = {"v": {"$geoIntersects": {"$geometry": {"type": "Point", "coordinates": at}}}}
+        stats = kit.explain(query)["executionStats"]
+        assert stats["nReturned"] == stats["totalDocsExamined"] == count
