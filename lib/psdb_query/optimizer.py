@@ -56,6 +56,7 @@ from psdb_query.stages.joins.union_with import UnionWithStage
 from psdb_query.stages.model import InputPaths, Stage, StageContext
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.series.set_window_fields import SetWindowFieldsStage
+from psdb_query.stages.shard_fields import projection_for
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.streaming.match import (
     FilterStage,
@@ -596,9 +597,15 @@ def _push_slice_down(first: Stage, second: Stage, _context: StageContext) -> lis
 def _push_sample_down(
     first: Stage, sample: SampleStage, context: StageContext
 ) -> list[Stage] | None:
-    """As in MongoDB, what `first` computes then does not count toward the sample's memory."""
-    wraps_documents = sample.partial or sample.merging
-    return None if wraps_documents else _push_slice_down(first, sample, context)
+    """As in MongoDB, what `first` builds then does not count toward the sample's memory.
+
+    The fields that it drops are still dropped first, or the shards would send them to the router.
+    """
+    if sample.partial or sample.merging or not first.one_to_one:
+        return None
+    if isinstance(first, ProjectionStage | ReplaceRootStage) and not first.builds_values:
+        return None
+    return [*projection_for([first], context), sample, first]
 
 
 # $addFields

@@ -29,6 +29,12 @@ def test_a_large_sample_spills_or_fails(megabytes):
     assert code_of(megabytes, *stages, allowDiskUse=False) == 292
 
 
+def test_the_limit_applies_to_documents_that_are_larger_than_the_first(member_db):
+    member_db.c.insert_many({"n": [1], "text": "x" * 1_000_000 * (at > 9)} for at in range(130))
+    stages = [{"$unwind": "$n"}, {"$sample": {"size": 130}}]
+    assert code_of(member_db.c.aggregate, stages, allowDiskUse=False) == 292
+
+
 @pytest.mark.parametrize(
     "last", [[{"$sample": {"size": 90}}], [{"$sort": {"n": -1}}, {"$limit": 90}]]
 )

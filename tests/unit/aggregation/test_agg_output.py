@@ -523,6 +523,26 @@ def test_the_shards_part_of_a_split_pipeline(stages: list[Doc], on_shards: int) 
     assert len(split_pipeline(compiled(*stages)).shard_stages) == on_shards
 
 
+@pytest.mark.parametrize(
+    ("stage", "sent", "result"),
+    [
+        ({"$unset": "text"}, {"_id", "a"}, {"_id": 1, "a": "x"}),
+        ({"$project": {"a": 1}}, {"_id", "a"}, {"_id": 1, "a": "x"}),
+        ({"$project": {"n": {"$strLenCP": "$text"}}}, {"_id", "n"}, {"_id": 1, "n": 4}),
+        ({"$project": {"b": {"$concat": ["$a", "y"]}}}, {"_id", "a"}, {"_id": 1, "b": "xy"}),
+        ({"$replaceWith": {"b": {"$concat": ["$a", "y"]}}}, {"a"}, {"b": "xy"}),
+    ],
+)
+def test_shards_send_no_field_that_is_dropped_before_a_sample(
+    stage: Doc, sent: set[str], result: Doc
+) -> None:
+    docs = [{"_id": 1, "a": "x", "text": "long"}]
+    stages = [stage, {"$sample": {"size": 5}}]
+    on_shards = compiled(*split_pipeline(compiled(*stages)).shard_pipeline, place="internal")
+    assert [set(row["d"]) for row in run_compiled(on_shards, docs)] == [sent]
+    assert run_split(Case(N, docs, stages, []), [docs, []]) == [result]
+
+
 def test_geo_near_over_shards() -> None:
     one = Case(N, PLACES, [{"$geoNear": NEAR}, IDS], [])
     assert run_split(one, [PLACES[:1], PLACES[1:2], PLACES[2:]]) == [

@@ -26,6 +26,7 @@ from psdb_query.columnar.stages.model import (
 from psdb_query.context import Env, evaluate_each
 from psdb_query.stages.model import Run, Stage, close
 from psdb_query.stages.ports import Batch
+from psdb_query.stages.spilling import memory_limit_error
 from psdb_query.stages.streaming.match import FilterStage, PrefilterStage
 from psdb_query.stages.streaming.slicing import LimitStage, SampleStage, SkipStage
 
@@ -133,11 +134,8 @@ class Sample(ColumnStage[SampleStage]):
 
     def _fits(self, first: Column, run: Run) -> bool:
         """Return whether the sample needs neither the spill nor the memory error of row code."""
-        is_stored = first.heap.is_stored
-        if is_stored and run.allow_disk_use:  # only references to the records are kept
+        if first.heap.is_stored and run.allow_disk_use:  # only references to the records are kept
             return True
-        if not (is_stored or run.allow_disk_use):  # later rows may be larger, and must then fail
-            return False
         some = self.needs.documents(first.take(slice(0, _MEASURED_ROWS)))
         return run.size_of(some) * self.stage.size <= run.sort_buffer_bytes * len(some)
 
@@ -147,6 +145,7 @@ class Sample(ColumnStage[SampleStage]):
         needs = Needs(None if self.stage.partial else self.needs.paths, is_ordered=True)
         size, keys = self.stage.size, np.zeros(0)
         parts: list[tuple[Floats, Column]] = []
+        held_bytes = 0
         async for batch in source:
             await run.ports.yield_point(len(batch))
             self.vectorized_rows += len(batch)
@@ -156,8 +155,12 @@ class Sample(ColumnStage[SampleStage]):
             cutoff = keys.max()
             for own, rows in _up_to(cutoff, [(drawn, batch)]):
                 parts.append((own, await _detached(rows, needs, run)))
-            if sum(len(own) for own, _ in parts) > 2 * size:
+                held_bytes += _limited_bytes(parts[-1][1], run)
+            if sum(len(own) for own, _ in parts) > 2 * size or held_bytes > run.sort_buffer_bytes:
                 parts = [(own, _compacted(rows)) for own, rows in _up_to(cutoff, parts)]
+                held_bytes = sum(_limited_bytes(rows, run) for _, rows in parts)
+                if held_bytes > run.sort_buffer_bytes:  # later rows were larger than the first
+                    raise memory_limit_error("Sort", run.memory_bytes)
         if not parts:
             return
         keys = np.concatenate([own for own, _ in parts])
@@ -175,6 +178,11 @@ def _up_to(cutoff: float, parts: list[tuple[Floats, Column]]) -> list[tuple[Floa
     """Select the rows whose keys do not exceed a cutoff."""
     masks = ((keys, rows, keys <= cutoff) for keys, rows in parts)
     return [(keys[mask], rows.take(mask)) for keys, rows, mask in masks if mask.any()]
+
+
+def _limited_bytes(rows: Column, run: Run) -> int:
+    """Return what decoded rows count toward the limit of a sample that may not spill."""
+    return 0 if run.allow_disk_use or rows.heap.is_stored else run.size_of(rows.values())
 
 
 async def _detached(rows: Column, needs: Needs, run: Run) -> Column:
