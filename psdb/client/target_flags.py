@@ -142,7 +142,10 @@ def _login(target: Target, given: Document) -> Document:
         is_stated = name != "authSource" or "authsource" in target.options
         if is_stated and given[name] != target.login[name]:
             raise UsageError(f"a flag and the connection string differ in {name}", "give only one")
-    return {**target.login, **given}
+    login = {**target.login, **given}
+    if "username" in given and "authSource" not in given and "authsource" not in target.options:
+        login.pop("authSource", None)  # the default of --authenticationDatabase applies
+    return login
 
 
 def _ask_password(user: str) -> str:

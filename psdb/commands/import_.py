@@ -129,7 +129,9 @@ def _declare_writing(flags: Flags) -> None:
 
 def run(flags: argparse.Namespace) -> int:
     address, path = _address_and_input(flags)
-    target = target_flags.target_of(flags, address, is_strict=False)
+    # A dry run needs no password, and the input's first line would be taken for the missing one.
+    logs_in = bool(flags.username or not flags.dry_run)
+    target = target_flags.target_of(flags, address, is_strict=False, logs_in=logs_in)
     name = flags.collection or (collection_name(path.name) if path else "")
     if not name and not flags.dry_run:
         reason = f", because {path.name} has several dots" if path and name is None else ""

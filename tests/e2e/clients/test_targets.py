@@ -207,6 +207,35 @@ def test_printed_flags_name_the_same_target_without_its_passwords(monkeypatch):
     assert again.login == {"username": "ann", "password": "s3cret", "authSource": "db", "tls": True}
 
 
+@pytest.mark.parametrize(
+    ("words", "source"),
+    [
+        ("mongodb://ann@h/shop", "shop"),
+        ("mongodb://ann@h/shop -u ann", None),
+        ("mongodb://h/shop -u ann", None),
+        ("mongodb://h/shop?authSource=users -u ann", "users"),
+        ("mongodb://ann@h/shop -u ann --authenticationDatabase users", "users"),
+    ],
+)
+def test_the_database_of_a_string_applies_only_to_its_own_user(words, source):
+    assert resolved("status", *words.split(), "-p", "x").login.get("authSource") == source
+
+
+def test_a_dry_run_takes_no_document_for_a_password():
+    command = [
+        sys.executable,
+        "-m",
+        "psdb",
+        "import",
+        "--uri=mongodb://ann@127.0.0.1/",
+        "--dry-run",
+    ]
+    done = subprocess.run(
+        command, input='{"a": 1}\n', capture_output=True, text=True, start_new_session=True
+    )
+    assert (done.returncode, done.stdout) == (0, '{"a":1}\n')
+
+
 def test_a_user_of_a_certificate_needs_no_password(monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO())
     target = resolved("status", "mongodb://CN%3Dann@a/db?authMechanism=MONGODB-X509")
