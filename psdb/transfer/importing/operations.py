@@ -139,6 +139,8 @@ class TableMerge:
         for index in self._matcher.key_indexes:
             column, cell = self._checked.columns[index], row.cells[index]
             if cell != "" and cell in column.type.nulls:
+                if is_deletion:  # like a blank key, a placeholder identifies no document
+                    return None
                 raise TransferError(
                     f"the key {excerpt(column.name)} has no value, but {excerpt(cell)}; correct "
                     f"it, or {column.profile.flag('auto')} to match it as text",

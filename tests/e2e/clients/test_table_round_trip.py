@@ -220,10 +220,11 @@ def test_placeholders_in_a_merge(things) -> None:
 def test_a_placeholder_does_not_match_a_document_without_a_key(things, options) -> None:
     documents = [{"_id": 1, "k": None, "n": 7}, {"_id": 2, "n": 8}, {"_id": 3, "k": 1, "n": 9}]
     store(things, documents)
-    for mode in ("merge", "delete"):
-        with pytest.raises(TransferError, match="line 2: the key 'k' has no value, but 'NA'"):
-            merge(things, "k,n\nNA,0\n1,0\n", read=options, upsert_fields=["k"], mode=mode)
+    with pytest.raises(TransferError, match="line 2: the key 'k' has no value, but 'NA'"):
+        merge(things, "k,n\nNA,0\n1,0\n", read=options, upsert_fields=["k"])
     assert stored(things) == documents
+    merge(things, "k,n\nNA,0\n1,0\n", read=options, upsert_fields=["k"], mode="delete")
+    assert stored(things) == documents[:2]
 
 
 def test_a_merge_of_xls_distinguishes_an_error_from_a_blank_cell(things) -> None:
