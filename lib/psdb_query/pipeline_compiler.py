@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.mongodb_versions import LATEST, OLDEST
 from psdb_base.scheduling.large_requests import retain
@@ -180,7 +180,9 @@ def _parse_stages(
             stages += _parse_stage(element, context)
             dependencies.append(Dependencies(frozenset(reported)))
             reported.clear()
-    except MongoError:
+    except MongoError as error:
+        if is_interruption(error):
+            raise
         if not context.depth:
             for element in elements:
                 if not has_valid_namespaces(element, context.database):
