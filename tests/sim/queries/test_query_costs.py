@@ -229,7 +229,7 @@ def test_a_cached_plan_that_wins_again_returns_each_row_once(cluster):
 @pytest.mark.parametrize("cluster", [False], indirect=True)
 def test_an_unknown_optimization_is_refused_with_the_valid_names(cluster):
     reply = cluster.send("admin", {"setParameter": 1, "disabledOptimizations": ["keptColumns"]})
-    assert "bulkInsert, fastPath" in reply["errmsg"]
+    assert "bsonBlocks, bulkInsert" in reply["errmsg"]
 
 
 @placements

@@ -115,7 +115,8 @@ async def load(server: Deployment, count: int) -> None:
 def test_a_large_request_is_sliced_and_linear(name: str) -> None:
     async def scenario(server: Deployment) -> None:
         works: list[LoopWork] = []
-        for count in (16, COUNT // 2, COUNT * 2):  # the first run imports modules
+        # The first run imports modules. Below 2,000 keys, an index is built with fewer calls.
+        for count in (16, 2000, 8000):
             await load(server, count)
             works.append(await server.work_of(REQUESTS[name](count)))
         _, small, large = works
