@@ -41,6 +41,7 @@ ALWAYS_SHARDED = (7, 10)
 OF_ROUTER = ("plainMerges", "preparedStatements")
 """The optimizations that a router must use. Members do not have the first."""
 COMPARED_ELSEWHERE = {
+    "eventKeys": "test_shortcuts",
     "gatheredCalls": "test_javascript",
     "oplogShortcuts": "test_oplog_times",
     "scoreCutoff": "test_geo_and_text",

@@ -135,7 +135,7 @@ def test_mistakes_create_nothing(tmp_path):
     path = tmp_path / "missing"
     assert "not a data directory" in tool("export", "--dbpath", path, "-c", "c").stderr
     assert "omit those" in tool("import", "--dbpath", path, "--port", 1, "-c", "c").stderr
-    assert "not allowed with" in tool("shell", "--dbpath", path, "127.0.0.1:1").stderr
+    assert "omit those" in tool("shell", "--dbpath", path, "127.0.0.1:1").stderr
     assert not path.exists()
 
 
